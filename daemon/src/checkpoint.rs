@@ -5,6 +5,7 @@
 
 mod admit;
 mod archive;
+mod connections;
 mod dead;
 mod edge;
 mod error;
@@ -12,6 +13,7 @@ mod expiry;
 mod fetch;
 mod files;
 mod format;
+mod frozen;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 mod ids;
@@ -42,6 +44,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ssi::proto::id::NodeId;
 
 pub(crate) use self::admit::bounds_of;
+pub use self::connections::shut_gate_at_boot;
 use self::error::{Result, declined, unavailable};
 pub(crate) use self::ids::reserve_at_start;
 use self::store::Store;
@@ -86,6 +89,7 @@ pub(crate) struct Images {
     discards: expiry::Discards,
     write_back: write_back::WriteBack,
     restores: park::temporary::Restores,
+    barrier: park::barrier::Barrier,
     is_shutting_down: AtomicBool,
 }
 
@@ -120,6 +124,7 @@ impl Images {
             discards: expiry::Discards::default(),
             write_back: write_back::WriteBack::default(),
             restores: park::temporary::Restores::default(),
+            barrier: park::barrier::Barrier::default(),
             is_shutting_down: AtomicBool::new(false),
         })
     }
@@ -128,12 +133,14 @@ impl Images {
     pub(crate) async fn tend(self: Arc<Self>) {
         let this = Arc::clone(&self);
         let _ = crate::this_node::blocking(move || {
+            connections::set_gate(&this.store);
             this.store.sweep();
-            // The last daemon may have ended just before the program.
+            // The last daemon may have ended before the program, which has run on then.
+            let frozen = frozen::take_marks();
             this.outdate(|head| {
                 head.boot == this.boot
-                    && proc::is_alive(head.pid)
-                    && proc::comm(head.pid) == head.comm
+                    && (frozen.contains(&head.id)
+                        || proc::is_alive(head.pid) && proc::comm(head.pid) == head.comm)
             });
         })
         .await;

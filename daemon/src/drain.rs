@@ -172,11 +172,14 @@ impl Drainer {
             let (until, dry_run) = (plan.within.map(Deadline::after), plan.dry_run);
             let extended = until.clone().filter(|_| plan.extend);
             let flowed = |time| extended.iter().for_each(|until| until.postpone(time));
-            let work = Box::pin(drainer.drain_this(user, plan, until, &to));
-            match dry_run {
-                true => work.await,
-                false => drainer.placement.metering(&to, flowed, work).await,
+            let drainer = &drainer;
+            let work =
+                |to| Box::pin(async move { drainer.drain_this(user, plan, until, &to).await });
+            if dry_run {
+                return work(to).await;
             }
+            let work = drainer.images.keeping_reports(&to, work);
+            drainer.placement.metering(&to, flowed, work).await
         })
     }
 
@@ -282,13 +285,9 @@ impl Drainer {
         until: Option<Deadline>,
         to: &ToCaller,
     ) -> Result<(), Failure> {
-        let moves = &Arc::new(Moves::new(
-            self.node.own(),
-            user,
-            plan.dry_run,
-            plan.strict,
-            until,
-        ));
+        let mut moves = Moves::new(self.node.own(), user, plan.dry_run, plan.strict, until);
+        moves.may_park = plan.park && (plan.until_boot || plan.rolling);
+        let moves = &Arc::new(moves);
         let named = self.named_services(&plan.services, plan.rolling).await?;
         if let Some(obstacle) = self.node.kernel().await?.obstacle {
             let warning = format!(

@@ -35,3 +35,5 @@ pub mod this_node;
 pub mod transport;
 mod volumes;
 pub mod worker;
+
+pub use checkpoint::shut_gate_at_boot;

@@ -42,6 +42,9 @@ struct Arguments {
     /// Check the configuration and the certificates, print what is wrong, and exit
     #[arg(long)]
     check_config: bool,
+    /// Drop the packets for the connections of parked programs, and exit. `ssid-gate.service` does that before the network starts
+    #[arg(long)]
+    shut_gate: bool,
     /// Write the manual page into this directory, and exit
     #[arg(long, value_name = "DIR", hide = true)]
     man: Option<PathBuf>,
@@ -159,6 +162,10 @@ fn prepare(arguments: &Arguments) -> anyhow::Result<Option<(Config, Reload)>> {
         path: arguments.config.clone(),
         set_log: log(&config)?,
     };
+    if arguments.shut_gate {
+        ssid::shut_gate_at_boot(&config);
+        return Ok(None);
+    }
     Ok(Some((config, reload)))
 }
 

@@ -557,6 +557,7 @@ pub fn failure(pid: u32, e: Error) -> Failure {
 pub mod descriptors;
 pub(crate) mod events;
 pub mod forecast;
+pub mod gate;
 mod hello;
 mod lease;
 pub mod netlink;

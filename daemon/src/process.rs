@@ -11,6 +11,7 @@ pub mod hold;
 pub mod huge_pages;
 pub mod idle_login;
 pub mod ipc;
+pub mod job;
 pub mod limits;
 pub mod list;
 pub mod maps;

@@ -122,6 +122,9 @@ fn handle(req: &Request<'_>) -> Result {
         crate::sys::probe::reserved::set(a.bytes(Attr::Reserved)?);
         return req.answer(&[]);
     }
+    if cmd == Cmd::Gate {
+        return stored::gate(req, &a);
+    }
     if link::me().is_none() {
         return Err(ENXIO);
     }
@@ -159,6 +162,7 @@ fn handle(req: &Request<'_>) -> Result {
                 pauses: a.get(Attr::Pause).is_some(),
                 has_segments: a.get(Attr::CommonShm).is_some(),
                 stored: stored::afterwards(&a).zip(a.u32(Attr::Fd).ok()),
+                is_same_machine: a.get(Attr::SameMachine).is_some(),
             };
             verdict(
                 req,
@@ -201,6 +205,7 @@ fn handle(req: &Request<'_>) -> Result {
                 sandboxes: crate::adopt::Sandboxes::new()?,
                 leftovers: crate::files::Leftovers::new(token, from)?,
                 from,
+                token,
                 pid: a.u32(Attr::Pid)?,
                 companions: companions(&a)?,
                 uids: records(a.bytes(Attr::Uids)?)?,
@@ -270,6 +275,7 @@ fn handle(req: &Request<'_>) -> Result {
         }),
         Cmd::Hello
         | Cmd::Reserve
+        | Cmd::Gate
         | Cmd::Held
         | Cmd::Collapse
         | Cmd::LinkDown

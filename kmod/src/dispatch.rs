@@ -40,6 +40,7 @@ fn memory_frame(peer: NodeId, class: Class, kind: Kind, payload: &[u8]) {
         | Kind::Ack
         | Kind::Compressed
         | Kind::Batch
+        | Kind::Connections
         | Kind::SegmentCall
         | Kind::SegmentAnswer
         | Kind::Image
@@ -120,6 +121,7 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         | Kind::Ack
         | Kind::Compressed
         | Kind::Batch
+        | Kind::Connections
         | Kind::SegmentPages
         | Kind::SegmentWake
         | Kind::PageRequest
@@ -207,6 +209,7 @@ pub fn alarm(which: Alarm) {
         Alarm::Lease => link::lease::rings(),
         Alarm::Hosts => process::lost::rings(),
         Alarm::Probes => migration::probes::review(),
+        Alarm::Gate => link::gate::open_all(),
         Alarm::Ends => spawn(find_missed_ends),
         Alarm::Pidfds => spawn(crate::syscalls::pidfds::poll),
     }

@@ -82,6 +82,7 @@ struct Ssi {
     _faults: sys::mm::missing::FaultProbes,
     _areas: sys::mm::area::ParkAreas,
     _alarms: sys::sync::alarm::Alarms,
+    _gate: link::gate::Service,
     _text: sys::sync::work::Text,
 }
 
@@ -133,6 +134,7 @@ impl kernel::Module for Ssi {
         link::rpc::calls::init();
         syscalls::serve::watched::init();
         process::strangers::strangers::init();
+        let _gate = link::gate::Service::new()?;
         let _alarms = sys::sync::alarm::Alarms::new::<Self>()?;
         let _pool = sys::sync::work::Pool::new()?;
         let _areas = sys::mm::area::ParkAreas::new(puppet::park)?;
@@ -169,6 +171,7 @@ impl kernel::Module for Ssi {
             _faults,
             _areas,
             _alarms,
+            _gate,
             _text,
         })
     }

@@ -252,7 +252,7 @@ pub(crate) fn checkpoint(socket: &Path, a: &Checkpoint) -> Result<(), Fail> {
     }
 }
 
-fn all_images(socket: &Path) -> Result<Vec<Image>, Fail> {
+pub(crate) fn all_images(socket: &Path) -> Result<Vec<Image>, Fail> {
     let reply: ImagesReply = ask::once(socket, "Images", &json!({}))?;
     for node in reply.missing {
         out::note(&format!("warning: n{node} does not answer"));

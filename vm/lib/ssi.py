@@ -49,7 +49,7 @@ PROGRAMS_BYTES = 128 << 20
 
 DAEMON = os.path.realpath(os.path.join(os.path.dirname(__file__), "../../daemon"))
 
-UNITS = ["ssid.service", "ssid-detach.service", "ssid-drain.conf"]
+UNITS = ["ssid.service", "ssid-detach.service", "ssid-gate.service", "ssid-resume.service", "ssid-drain.conf"]
 """The files for systemd in that directory."""
 
 ORDER = """set -e; cd /etc/systemd/system

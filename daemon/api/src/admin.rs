@@ -230,6 +230,12 @@ pub struct DrainReply {
     /// With a warning about a program or a user: who loses what, in short.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<String>,
+    /// With a warning: the user whom it concerns, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<u32>,
+    /// With a warning: the unmovable process that the drain ends, with its descendants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends: Option<u32>,
     /// What else the drain does, and that does no harm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,

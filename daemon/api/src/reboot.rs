@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The types of the methods that reboot all nodes, one after the other.
+//! The types of the methods that reboot all nodes one after the other, and that tell what a reboot has done.
 
 use serde::{Deserialize, Serialize};
 
@@ -69,4 +69,57 @@ pub struct RebootNode {
     pub note: Option<String>,
     /// In a dry run: why the reboot would stop before this node.
     pub obstacles: Vec<String>,
+}
+
+/// Parameters of `LastBoot`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct LastBootParameters {
+    /// Only the caller's programs that wait, and those losses of which such a call has not told him yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub news: Option<bool>,
+}
+
+/// Answer of `LastBoot`.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct LastBootReply {
+    /// When the programs were moved or parked, since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_ms: Option<u64>,
+    /// What has become of the caller's programs, or for an administrator of all.
+    pub items: Vec<BootItem>,
+    /// The kernels of this machine, unless the call asks for news.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kernel: Option<crate::check::Kernel>,
+}
+
+/// A program, or a warning about one.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct BootItem {
+    /// The user whom it concerns, unless it concerns the machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<u32>,
+    /// The first process of the program. A warning has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pid: Option<u32>,
+    /// What has become of it.
+    pub fate: BootFate,
+    /// The name of the program, why that is its fate, and what to do. For people.
+    pub text: String,
+}
+
+/// What a reboot does to a program, from the best to the worst.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BootFate {
+    /// It was parked, and has run on.
+    Resumed,
+    /// It has moved to another node.
+    Moved,
+    /// A program has lost something, such as a connection.
+    Warning,
+    /// It is still parked.
+    Waits,
+    /// It has ended with the machine.
+    Lost,
 }

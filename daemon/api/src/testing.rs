@@ -170,6 +170,7 @@ pub fn examples() -> BTreeMap<&'static str, Example> {
         "BringBack" admin::BringBackParameters => admin::DrainReply,
         "Reboot" crate::reboot::RebootParameters => crate::reboot::RebootReply,
         "RebootStatus" Nothing => crate::reboot::RebootReply,
+        "LastBoot" crate::reboot::LastBootParameters => crate::reboot::LastBootReply,
         "CancelReboot" Nothing => crate::reboot::RebootReply,
         "Suspend" crate::checkpoint::SuspendParameters => crate::checkpoint::ImageReply,
         "Checkpoint" crate::checkpoint::CheckpointParameters => crate::checkpoint::ImageReply,

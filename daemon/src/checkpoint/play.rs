@@ -154,6 +154,14 @@ impl<'a> Playing<'a> {
         Ok(())
     }
 
+    /// Has the module go on waiting for the commit of processes that are built.
+    pub(super) fn postpone(&mut self) -> Result<()> {
+        while self.tape.has_frame() {
+            self.serve()?;
+        }
+        Ok(self.tape.write(Kind::Working, &[], &[])?)
+    }
+
     pub(super) fn commit(&mut self) -> Result<()> {
         let request = &self.image.detail.request;
         self.tape.write(

@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use ssi::proto::migration::Contents;
-use ssi::proto::uapi::{Cmd, Reason};
+use ssi::proto::uapi::{ConnectionEnds, Reason};
 use ssi::proto::wire::{self, Kind};
 use unum_api::failure::Failure;
-use zerocopy::IntoBytes;
 use zerocopy::little_endian::U32;
+use zerocopy::{FromBytes, IntoBytes};
 
-use super::Images;
 use super::error::{Result, declined, shown, unavailable};
 use super::files::closed::{save_journals, save_unfinished};
 use super::files::mount_points;
@@ -21,6 +20,7 @@ use super::files::note::Noting;
 use super::files::rights::Rights;
 use super::files::saved::save_temporary;
 use super::format::{Detail, Part, Use};
+use super::frozen::{mark, outcome};
 use super::order::Order;
 use super::pages::Batch;
 use super::reader::Reader;
@@ -28,11 +28,11 @@ use super::records::Summary;
 use super::store::Claim;
 use super::vet::{Identity, Vetted};
 use super::writer::Writer;
+use super::{Images, connections};
 use crate::base::features::{self, Feature};
 use crate::migration::carry::counters::is_counters;
 use crate::migration::plan::{Fate, Plan};
 use crate::module::tape::Tape;
-use crate::module::{self, Event};
 use crate::process::stat::Stat;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
@@ -57,26 +57,21 @@ pub(super) struct Recording<'a> {
     pub head: Head,
 }
 
-/// How long the processes stood still, if this is the last frame.
-fn outcome((kind, payload): (Kind, &[u8])) -> Result<u64> {
-    match module::event(Cmd::Migrated as u8, payload) {
-        Ok(Some(Event::Migrated { outcome, .. })) if kind == Kind::Ended => {
-            tracing::debug!("stored: {outcome:?}");
-            Ok(outcome.map_err(Failure::Refused)?.committed_us.get())
-        }
-        _ => Err(unavailable("the module has sent an unexpected frame")),
-    }
-}
-
 impl Recording<'_> {
-    pub(super) fn run(mut self) -> Result<Head> {
+    /// Returns the head and the PIDs. Processes that are to end still stand still.
+    pub(super) fn run(mut self) -> Result<(Head, BTreeSet<u32>)> {
         let (tape, mut buffer, mut records) = (self.tape, Vec::new(), Vec::new());
+        let mut outside = Vec::new();
         loop {
             match tape.read(&mut buffer)? {
                 (Kind::Working, _) => {
                     tape.write(Kind::Working, &self.plan.directions.new_names, &[])?
                 }
                 (Kind::Image, part) => records.extend_from_slice(part),
+                (Kind::Connections, part) => outside.extend(
+                    part.chunks(size_of::<ConnectionEnds>())
+                        .flat_map(ConnectionEnds::read_from_bytes),
+                ),
                 (Kind::Ready, _) => break,
                 other => drop(outcome(other)?),
             }
@@ -95,7 +90,16 @@ impl Recording<'_> {
             self.noting
                 .note(&summary, false, &mut self.writer, &mut self.detail)?;
             self.head.notes = self.plan.sentences(Fate::Kept);
-            return Ok(self.head);
+            return Ok((self.head, summary.pids));
+        }
+        if !outside.is_empty()
+            && let Err(e) = connections::hold(self.claim, self.head.uid, &outside)
+        {
+            connections::open_gate(&self.claim.store, &self.claim.id);
+            let note = format!("it loses its connections to other machines: {}", e.0);
+            self.plan
+                .about("descriptors")
+                .tell(Fate::Lost, "its connections", [note]);
         }
         let view = self.noting.view;
         let appenders = &self.images.appenders;
@@ -130,7 +134,7 @@ impl Recording<'_> {
         if let Some(search) = search {
             search();
         }
-        self.finish(&summary, &records)
+        Ok((self.finish(&summary, &records)?, summary.pids))
     }
 
     /// The processes may have changed since they were described.
@@ -340,23 +344,16 @@ impl Recording<'_> {
         let appenders = &self.images.appenders;
         let last = self.claim.store.head(&self.claim.id);
         head.shared_logs = appenders.for_image(&head, last.as_deref(), summary, &self.detail);
-        let mut head = Head::clone(&*self.claim.publish(head)?);
+        if self.order.ends() {
+            mark(&self.claim.id);
+        }
+        let head = Head::clone(&*self.claim.publish(head)?);
         appenders.published(head.pid);
         super::wait(self.images.reserve_ids());
         if self.order.ends() {
             self.images
                 .outdate(|old| old.id != head.id && summary.pids.contains(&old.pid));
-            let undo = |_: &_| {
-                drop(self.claim.remove());
-                self.images.continue_protections(&head);
-            };
-            self.images.end_protections(&head).inspect_err(undo)?;
-            let mut buffer = Vec::new();
-            // If the module has given up, its last frame says why.
-            let _ = self.tape.write(Kind::Commit, &[], &[]);
-            head.stopped_us = outcome(self.tape.read(&mut buffer)?).inspect_err(undo)?;
         }
-        self.images.drop_superseded(&head, &summary.pids);
         Ok(head)
     }
 }

@@ -270,6 +270,7 @@ impl Images {
             }
             Deed::Remove => {
                 let (claim, head) = self.get(user, ask, None)?;
+                super::connections::open_gate(&self.store, &claim.id);
                 claim.remove()?;
                 self.drop_files(&head.files);
                 answer([head])

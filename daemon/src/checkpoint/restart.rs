@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 
 use nix::time::ClockId;
 use ssi::proto::id::NodeId;
+use ssi::proto::uapi::Reason;
 use unum_api::failure::{Cause, Failure};
 
 use super::admit::admit;
+use super::connections::open_gate;
 use super::error::{Result, damaged, declined, shown};
 use super::files::aside::Aside;
 use super::files::mount_points::must_be_mounted;
@@ -68,6 +70,7 @@ impl Images {
             .iter()
             .filter(|head| head.is_once() && is_meant(head))
         {
+            open_gate(&self.store, &head.id);
             drop(
                 self.store
                     .claim(&head.id, head.uid, false)
@@ -306,13 +309,14 @@ impl Images {
             state.boottime_ns.cast_signed(),
         );
         let (own, token) = (self.here.own, request.token);
+        let has_connections = self.await_network(image.claim, head, &mut notes);
         let prepared = self.prepare_restart(&mut request, ask, &mut notes)?;
         notes.extend(prepared.fit.iter().flat_map(|fit| fit.cgroup_notes.clone()));
         let started = self
             .judge(image, &request, &prepared, &mut changes)
             .and_then(|()| view.trust(cgroup::reopen(&view, own, &request, &summary, &mut changes)))
             .map(|said| notes.extend(said))
-            .and_then(|()| self.start(image, head, &summary, &view, &changes));
+            .and_then(|()| self.start(image, head, &summary, &view, &changes, has_connections));
         wait(self.here.incoming.settle(token));
         if image.may_run.get() {
             aside.keep();
@@ -431,6 +435,7 @@ impl Images {
         summary: &Summary,
         view: &View,
         changes: &Changes,
+        has_connections: bool,
     ) -> Result<Option<Watched>> {
         let lookup = |path: &[u8], mask| {
             view.at(path, (mask, head.made_ms), |path, (mask, made_ms)| {
@@ -440,16 +445,27 @@ impl Images {
         };
         let records = view.trust(changes.apply(&image.records, summary, &lookup))?;
         let (tape, theirs, buffers) = new_tape()?;
-        wait(
-            self.here
-                .module
-                .play(image.detail.request.token, &summary.tokens, theirs),
-        )
+        wait(self.here.module.play(
+            image.detail.request.token,
+            &summary.tokens,
+            has_connections,
+            theirs,
+        ))
         .map_err(|e| failure(head.pid, e))?;
         let mut playing = Playing::new(image, &changes.kept, &tape);
-        playing.build(&records, buffers, || {
-            self.here.incoming.place_members(image.detail.request.token)
+        let place = || self.here.incoming.place_members(image.detail.request.token);
+        // If the module names no file, a connection may be what it cannot build. So the next attempt does without them.
+        playing.build(&records, buffers, place).inspect_err(|e| {
+            if matches!(&e.0, Failure::Refused(r) if r.reason == Reason::TargetRefused) {
+                open_gate(&self.store, &image.claim.id);
+            }
         })?;
+        wait(self.here.incoming.note_built(head.pid));
+        self.barrier
+            .wait(&head.id, || match self.is_shutting_down.load(SeqCst) {
+                true => Err(declined("image-busy", "this machine shuts down")),
+                false => playing.postpone(),
+            })?;
         // It may end at once. But until the commit, the module may look for it on the node that ran it last.
         let early = Watched::open(head.pid).ok();
         // That of an edge node is not in the store.
@@ -458,7 +474,9 @@ impl Images {
             image.claim.amend(mark_used)?;
         }
         image.may_run.set(true);
-        playing.commit().inspect_err(|e| {
+        let committed = playing.commit();
+        open_gate(&self.store, &image.claim.id);
+        committed.inspect_err(|e| {
             image.may_run.set(matches!(e.0, Failure::Unavailable(_)));
             if is_once && !image.may_run.get() {
                 drop(image.claim.publish(head.clone()));

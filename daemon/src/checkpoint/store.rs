@@ -6,6 +6,7 @@
 //! ID/head       is replaced last, and so decides whether there is an image
 //! ID/index-N    what the pages mean
 //! ID/pages      a new version uses only slots that the last one does not
+//! ID/connections  what a parked program has behind the gate
 //! ID/SHA256     a hard link to files/SHA256
 //! ```
 //!
@@ -33,6 +34,9 @@ use crate::transport::messages::checkpoint::Head;
 
 pub(super) const HEAD: &str = "head";
 pub(super) const PAGES: &str = "pages";
+pub(super) const CONNECTIONS: &str = "connections";
+/// The name of that file when the connections cannot go on any more.
+pub(super) const LOST_CONNECTIONS: &str = "connections.lost";
 const FILES: &str = "files";
 /// The sticky bit marks a folder as made by this daemon, from the moment in which it exists.
 const OWN_MODE: u32 = 0o1700;
@@ -284,6 +288,20 @@ impl Claim {
         Ok(found == name)
     }
 
+    /// Replaces a small file of the image durably.
+    pub(super) fn write(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        Ok(replace(&self.path(""), name, bytes)?)
+    }
+
+    /// The image is complete, so only the size in its head counts from now on.
+    pub(super) fn complete(&self) {
+        let mut state = lock(&self.store.state);
+        state
+            .claimed
+            .entry(self.id.clone())
+            .and_modify(|claim| claim.1 = 0);
+    }
+
     /// From now on this is the image, also after a power cut.
     pub(super) fn publish(&self, mut head: Head) -> Result<Arc<Head>> {
         let sizes = files_of(&head)
@@ -323,15 +341,19 @@ impl Drop for Claim {
                 .is_ok_and(|folder| folder.mode() & 0o1777 == OWN_MODE);
         // The disk counts: a new head may be there although its sync has failed.
         let needed = match fs::read(self.path(HEAD)) {
-            Ok(bytes) => decode_head(&bytes)
-                .ok()
-                .map(|head| BTreeSet::from_iter(files_of(&head))),
+            Ok(bytes) => decode_head(&bytes).ok().map(|head| {
+                let kept = [CONNECTIONS, LOST_CONNECTIONS].map(str::to_owned);
+                files_of(&head).into_iter().chain(kept).collect()
+            }),
             Err(e) => (e.kind() == io::ErrorKind::NotFound && is_own).then(BTreeSet::new),
         };
-        for name in names_in(&self.path(""))
-            .iter()
-            .filter(|name| is_part(name) && needed.as_ref().is_some_and(|all| !all.contains(*name)))
-        {
+        // No archive may bring these files.
+        let is_written = |name: &str| {
+            is_part(name) || [CONNECTIONS, LOST_CONNECTIONS, "connections.new"].contains(&name)
+        };
+        for name in names_in(&self.path("")).iter().filter(|name| {
+            is_written(name) && needed.as_ref().is_some_and(|all| !all.contains(*name))
+        }) {
             let _ = fs::remove_file(self.path(name));
             let common = self.store.settings.directory.join(FILES).join(name);
             if common.metadata().is_ok_and(|file| file.nlink() == 1) {

@@ -2,17 +2,20 @@
 
 //! Makes an image of a running family. Blocks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ssi::proto::tape::Afterwards;
 use ssi::proto::uapi::Reason;
-use unum_api::failure::Failure;
+use unum_api::failure::{Cause, Failure};
 
+use super::connections::open_gate;
 use super::error::{Error, Result, declined};
 use super::files::View;
 use super::files::note::{Noting, keep_mapped};
 use super::format::{Detail, FORMAT};
+use super::frozen::Frozen;
 use super::order::Order;
 use super::pages::new_tape;
 use super::record::Recording;
@@ -42,6 +45,32 @@ const SPARE_BYTES: u64 = 2 << 30;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const MAX_RETRIES: u32 = 240;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// An image that was made, or foreseen by a dry run.
+pub(super) struct Taken {
+    pub head: Head,
+    pub plan: Plan,
+    /// Its program, if that has yet to end.
+    pub frozen: Option<Frozen>,
+}
+
+impl Taken {
+    /// See [`Frozen::confirm`].
+    pub(super) fn confirm(&mut self, images: &Images) -> Result<()> {
+        if let Some(frozen) = self.frozen.take() {
+            self.frozen = frozen.confirm(images, &self.head)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the program, if that is still to do. See [`Frozen::end`].
+    pub(super) fn end(&mut self, images: &Images, is_confirmed: bool) -> Result<()> {
+        let frozen = self.frozen.take();
+        frozen.map_or(Ok(()), |frozen| {
+            frozen.end(images, &mut self.head, is_confirmed)
+        })
+    }
+}
 
 /// Gives a checkpoint up before its copies of pages get the program killed.
 async fn watch_memory(tape: Arc<Tape>, pid: u32, least: u64) {
@@ -78,10 +107,12 @@ impl Images {
     }
 
     pub(super) fn take(&self, order: Order) -> Result<Head> {
-        Ok(self.take_with_plan(order)?.0)
+        let mut taken = self.take_without_ending(order)?;
+        taken.end(self, false).map(|()| taken.head)
     }
 
-    pub(super) fn take_with_plan(&self, mut order: Order) -> Result<(Head, Plan)> {
+    /// A program that is to end stands still afterwards.
+    pub(super) fn take_without_ending(&self, mut order: Order) -> Result<Taken> {
         let (pid, _permit) = (order.roots[0], self.enter(order.user)?);
         let uid = *proc::uids(pid).first().ok_or(Failure::NoProcess(pid))?;
         if !order.user.is_admin && !proc::belongs_to(pid, order.user.uid) {
@@ -103,8 +134,9 @@ impl Images {
             order.head.protections = self.protections_of(&order.roots)?;
         }
         let (mut may_fork, mut retries) = (!order.ends(), 0..MAX_RETRIES);
+        let mut connected_attempts = if order.intent().returns { 2 } else { 0 };
         let result = loop {
-            match self.attempt(&order, &claim, may_fork) {
+            match self.attempt(&order, &claim, may_fork, connected_attempts > 0) {
                 Err(e) if may_fork && e.0.declined_as() == Some("no-room") => may_fork = false,
                 // It may stand still for a checkpoint of its protection.
                 Err(Error(Failure::Refused(r)))
@@ -112,11 +144,32 @@ impl Images {
                 {
                     std::thread::sleep(RETRY_AFTER)
                 }
+                // A connection must not cost a program: it may have too much data, or be in a state that no image can have.
+                Err(Error(Failure::Refused(r)))
+                    if connected_attempts > 0
+                        && matches!(r.reason, Reason::FileKind | Reason::TooLarge)
+                        && r.cause != Cause::Device =>
+                {
+                    connected_attempts -= 1;
+                }
                 result => break result,
             }
         };
         self.ids.changed.notify_one();
-        result
+        let (head, plan, tape, pids) = result?;
+        let mut frozen = None;
+        if order.ends() && !order.is_dry {
+            claim.complete();
+            frozen = Some(Frozen {
+                tape,
+                claim,
+                pids,
+                is_decided: false,
+            });
+        } else if !order.is_dry {
+            self.drop_superseded(&head, &pids);
+        }
+        Ok(Taken { head, plan, frozen })
     }
 
     /// Asks the module whether it would store a tree if these members had ended.
@@ -134,6 +187,7 @@ impl Images {
             files: &[],
             devices: &shared_mounts::devices(),
             has_names: false,
+            is_same_machine: false,
         };
         self.here
             .module
@@ -142,7 +196,13 @@ impl Images {
             .map_err(|e| failure(root, e))
     }
 
-    fn attempt(&self, order: &Order, claim: &Claim, may_fork: bool) -> Result<(Head, Plan)> {
+    fn attempt(
+        &self,
+        order: &Order,
+        claim: &Claim,
+        may_fork: bool,
+        may_connect: bool,
+    ) -> Result<(Head, Plan, Arc<Tape>, BTreeSet<u32>)> {
         let (pid, own, devices) = (order.roots[0], self.here.own, shared_mounts::devices());
         let mut what = Storing {
             roots: &order.roots,
@@ -153,6 +213,7 @@ impl Images {
             files: &[],
             devices: &devices,
             has_names: false,
+            is_same_machine: false,
         };
         wait(self.here.module.store(what, None)).map_err(|e| failure(pid, e))?;
         let companions = Companions::new(&order.roots[1..]).ok_or_else(|| {
@@ -165,6 +226,7 @@ impl Images {
                 .plan_image(selection, order.user.is_admin),
         )?;
         request.token = what.token;
+        what.is_same_machine = may_connect;
         what.has_names = !plan.directions.new_names.is_empty();
         let view = self.view_of(&request)?;
         let needs = request.needs.clone().unwrap_or_default();
@@ -241,17 +303,22 @@ impl Images {
         let watch = (what.afterwards == Afterwards::Forks)
             .then(|| tokio::spawn(watch_memory(Arc::clone(&tape), pid, spare / 2)));
         let result = view.trust(recording.run());
-        tape.cut();
+        if result.is_err() || !order.ends() || order.is_dry {
+            tape.cut();
+            open_gate(&self.store, &claim.id);
+        }
         let was_tight = watch
             .as_ref()
             .is_some_and(tokio::task::JoinHandle::is_finished);
         watch.inspect(tokio::task::JoinHandle::abort);
-        result.map(|head| (head, plan)).map_err(|e| {
-            if was_tight {
-                declined("no-room", "memory ran short")
-            } else {
-                e
-            }
-        })
+        result
+            .map(|(head, pids)| (head, plan, tape, pids))
+            .map_err(|e| {
+                if was_tight {
+                    declined("no-room", "memory ran short")
+                } else {
+                    e
+                }
+            })
     }
 }

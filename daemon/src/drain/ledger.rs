@@ -132,7 +132,10 @@ impl Ledger {
     ) -> Option<Progress> {
         let names = listed(names)?;
         self.warned.insert(pid);
-        Some(self.at_reboot(format!("{pid} {} {verb} {names}", comm.escape_debug())))
+        Some(Progress {
+            uid: crate::process::proc::uids(pid).first().copied(),
+            ..self.at_reboot(format!("{pid} {} {verb} {names}", comm.escape_debug()))
+        })
     }
 
     fn at_reboot(&self, loss: String) -> Progress {

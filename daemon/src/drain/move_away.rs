@@ -11,6 +11,7 @@ use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 
 use super::moves_of_drain::Moves;
+use super::parking::BETTER_PARKED;
 use super::{Drainer, convoys, losses};
 use crate::base::turns::Turn;
 use crate::migration::intent::Intent;
@@ -215,7 +216,8 @@ impl Drainer {
             // No dry run has named the losses of a convoy that fails only in its move. But a shutdown would end it.
             let is_foreseen = !was_tried.load(Ordering::Relaxed);
             // A client that went alone would find a stranger at the port of its server.
-            (is_foreseen || moves.until.is_some()) && f.declined_as() != Some(PORT_IN_USE)
+            (is_foreseen || moves.until.is_some())
+                && !matches!(f.declined_as(), Some(PORT_IN_USE | BETTER_PARKED))
         };
         let move_all = |all| self.move_away(moves, all, &was_tried, to);
         let reports = convoys::or_one_by_one(convoy, may_part, move_all).await;
@@ -292,6 +294,15 @@ impl Drainer {
         let mut targets = Targets::new(self, moves, &convoy[0])?;
         let (run, mut moved) = loop {
             let (about, run) = targets.next(wanted).await?;
+            if self.is_better_parked(moves, &convoy, &run.plan).await {
+                let (node, bytes) = (run.target.node, run.target.fit.bytes);
+                moves.room.give_back(node, convoy[0].uid, bytes);
+                let names = listed(&run.plan.losses()).unwrap_or_default();
+                return Err(Failure::declined(
+                    BETTER_PARKED,
+                    format!("a move would lose {names}"),
+                ));
+            }
             if moves.dry_run {
                 break (run, None);
             }

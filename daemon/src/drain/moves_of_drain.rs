@@ -44,6 +44,10 @@ pub(super) struct Moves {
     pub(super) dry_run: bool,
     /// A program stays rather than lose something.
     pub(super) strict: bool,
+    /// A program is parked rather than lose something by its move, because this node comes back at once.
+    pub(super) may_park: bool,
+    /// The first processes of the programs that stay for that reason.
+    pub(super) parked: tokio::sync::Mutex<Vec<u32>>,
     /// When no other move begins.
     pub(super) until: Option<Deadline>,
     /// Found before the first move.
@@ -68,6 +72,8 @@ impl Moves {
             user,
             dry_run,
             strict,
+            may_park: false,
+            parked: tokio::sync::Mutex::default(),
             until,
             mappers: OnceCell::new(),
             room: Room::default(),

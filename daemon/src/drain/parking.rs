@@ -2,24 +2,36 @@
 
 //! A drain that parks the programs which no other node takes, or all if there is no other node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 use unum_api::admin::NOT_SAFE;
 use unum_api::failure::Failure;
 
-use super::moves_of_drain::Deadline;
+use super::moves_of_drain::{Deadline, Moves};
 use super::unmovable::Destination;
 use super::{Drainer, NEXT_KERNEL, Plan, find_programs};
 use crate::base::next_kernel;
+use crate::base::priority::like_caller;
 use crate::base::user::User;
 use crate::checkpoint::Images;
+use crate::migration::plan::Plan as MovePlan;
 use crate::placement::reports::{Reports, ToCaller, reporting, send_all, warns};
+use crate::process::object::{Object, Protocol};
 use crate::process::programs::Program;
 use crate::this_node::blocking;
 use crate::this_node::processes::Roles;
 use crate::transport::messages::Progress;
+
+/// How long a park for a reboot looks for unmovable processes, and ends them.
+const SEARCH_IN: Duration = Duration::from_mins(2);
+/// The code with which a move is declined, because a park loses less.
+pub(super) const BETTER_PARKED: &str = "better-parked";
 
 /// Parks all programs of a machine that has no other node.
 pub(crate) fn park_all(images: Arc<Images>, plan: Plan) -> Reports {
@@ -33,7 +45,12 @@ pub(crate) fn park_all(images: Arc<Images>, plan: Plan) -> Reports {
                 return Ok(());
             }
         }
-        park_here(&images, &plan, &to).await
+        if plan.dry_run {
+            return park_here(&images, &plan, &to).await;
+        }
+        let (images, plan) = (&images, &plan);
+        let work = |to| async move { park_here(images, plan, &to).await };
+        images.keeping_reports(&to, work).await
     })
 }
 
@@ -69,23 +86,102 @@ pub(super) async fn warn_of_next_kernel(to: &ToCaller) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Ends unmovable processes, or names them in a dry run. Returns the programs that are left. The users have their turns side by side,
+/// and before a reboot only for [`SEARCH_IN`], so that none of them costs another his programs.
+async fn settle_unmovable(
+    images: &Arc<Images>,
+    plan: &Plan,
+    programs: Vec<Program>,
+    to: &ToCaller,
+) -> Vec<Program> {
+    let roots = Arc::<[u32]>::from_iter(programs.iter().map(|program| program.pid));
+    let mut of_users = BTreeMap::<_, Vec<_>>::new();
+    for program in programs {
+        of_users.entry(program.uid).or_default().push(program);
+    }
+    let within = if plan.until_boot && !plan.dry_run {
+        SEARCH_IN
+    } else {
+        Duration::MAX
+    };
+    let search = |programs: Vec<Program>| {
+        let (images, roots, plan, to) = (
+            Arc::clone(images),
+            Arc::clone(&roots),
+            plan.clone(),
+            to.clone(),
+        );
+        like_caller(async move {
+            let (images, roots) = (&*images, &*roots);
+            let search =
+                Destination::Disk { images, roots }.settle_unmovable(&plan, programs.clone(), &to);
+            timeout(within, Box::pin(search)).await.unwrap_or(programs)
+        })
+    };
+    let all = JoinSet::from_iter(of_users.into_values().map(search));
+    all.join_all().await.concat()
+}
+
 async fn park(
     images: &Arc<Images>,
     plan: &Plan,
     mut programs: Vec<Program>,
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    // The search has no turns, so one user could hold up the others.
     if plan.end_unmovable {
-        let roots = &Vec::from_iter(programs.iter().map(|program| program.pid));
-        programs = Destination::Disk { images, roots }
-            .settle_unmovable(plan, programs, to)
-            .await;
+        programs = settle_unmovable(images, plan, programs, to).await;
     }
     images.park(User::ROOT, programs, plan.dry_run, to).await
 }
 
+/// Whether a park keeps a thing that a move would lose: what is on the local disks, and connections to other machines.
+fn outlasts_park(object: &Object) -> bool {
+    match object {
+        Object::File(path) => !path.starts_with("/dev/"),
+        Object::WorkingDirectory(_) | Object::OpenDirectory(_) => true,
+        Object::Socket {
+            protocol: Protocol::Tcp,
+            own,
+            peer,
+        } => {
+            let address =
+                |name: &Option<String>| Some(name.as_ref()?.parse::<SocketAddr>().ok()?.ip());
+            address(peer)
+                .is_none_or(|peer| !peer.to_canonical().is_loopback() && Some(peer) != address(own))
+        }
+        _ => false,
+    }
+}
+
 impl Drainer {
+    /// Whether programs would lose something by this move that they keep if they are parked, and whether they can be parked.
+    pub(super) async fn is_better_parked(
+        &self,
+        moves: &Moves,
+        convoy: &[Program],
+        plan: &MovePlan,
+    ) -> bool {
+        if !moves.may_park || !plan.losses().iter().any(outlasts_park) {
+            return false;
+        }
+        // The disk needs room for all of them.
+        let mut parked = moves.parked.lock().await;
+        let roots = Vec::from_iter(
+            parked
+                .iter()
+                .copied()
+                .chain(convoy.iter().map(|program| program.pid)),
+        );
+        let mut is_better = true;
+        for program in convoy {
+            is_better = is_better && self.images.foresee_park(program, &[], &roots).await.is_ok();
+        }
+        if is_better {
+            *parked = roots;
+        }
+        is_better
+    }
+
     pub(super) async fn drain_or_park(
         self: &Arc<Self>,
         user: User,

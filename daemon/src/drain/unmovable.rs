@@ -2,6 +2,7 @@
 
 //! Processes that can go to no node or disk, and hold back the program that has started them, such as a job on a GPU in a tmux.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -18,7 +19,7 @@ use crate::migration::intent::Intent;
 use crate::placement::About;
 use crate::placement::reports::{ToCaller, send_all, stays, warns};
 use crate::process::programs::Program;
-use crate::process::{mounts, proc};
+use crate::process::{job, mounts, proc};
 use crate::this_node::blocking;
 use crate::transport::messages::{Drained, Progress};
 
@@ -45,6 +46,8 @@ struct Unmovable {
     pid: u32,
     comm: String,
     refusal: Refusal,
+    /// The first of the processes that are ended with it. Before a reboot, that is the first of its [job].
+    top: u32,
 }
 
 /// The process to which the refusal of `root` is due, if neither time, another target nor a convoy would help.
@@ -97,24 +100,29 @@ impl Unmovable {
     /// The warning that it is ended together with its descendants. Blocks.
     fn loss(&self, verb: &str) -> Progress {
         let name = |pid| format!("{pid} {}", proc::comm(pid).escape_debug());
-        let family = proc::family(self.pid);
+        let family = proc::family(self.top);
         let mut names = Vec::from_iter(family.iter().copied().take(MAX_FOUND).map(name));
         names.extend(family.get(MAX_FOUND).map(|_| "and more".to_owned()));
         let loss = format!("the drain {verb} {}", names.join(", "));
         Progress {
             warning: format!("{loss}, because of {}", self.refusal),
             loss,
+            uid: proc::uids(self.top).first().copied(),
+            ends: Some(self.top),
             ..Progress::default()
         }
     }
 }
 
-/// Ends a process and its descendants. Returns whether they are gone.
-async fn end(pid: u32) -> bool {
-    let mut left = vec![(pid, proc::started(pid))];
+/// Ends processes and their descendants. Returns whether they are gone.
+async fn end(pids: &[u32]) -> bool {
+    let mut left = Vec::from_iter(pids.iter().map(|pid| (*pid, proc::started(*pid))));
     for signals in [&[Signal::SIGTERM, Signal::SIGCONT][..], &[Signal::SIGKILL]] {
-        let all = left.iter().flat_map(|one| proc::family(one.0));
-        left = all.map(|pid| (pid, proc::started(pid))).collect();
+        let all = BTreeSet::from_iter(left.iter().flat_map(|one| proc::family(one.0)));
+        left = all
+            .into_iter()
+            .map(|pid| (pid, proc::started(pid)))
+            .collect();
         for (pid, _) in &left {
             for signal in signals {
                 let _ = kill(Pid::from_raw(pid.cast_signed()), *signal);
@@ -190,9 +198,9 @@ impl Destination<'_> {
         }
         let mut rest = Vec::new();
         for program in programs {
-            let all = self.all_unmovable(program.pid).await;
+            let all = self.all_unmovable(program.pid, plan).await;
             let mut target = None;
-            if ends && all.first().is_some_and(|one| one.pid != program.pid) {
+            if ends && all.first().is_some_and(|one| one.top != program.pid) {
                 target = Some(self.find_room(&program, &all).await);
             }
             let reports = match target.transpose() {
@@ -208,7 +216,7 @@ impl Destination<'_> {
                         .unwrap_or_default()
                 }
                 Ok(Some(_)) => {
-                    self.end_unmovable(program.pid, to).await;
+                    self.end_unmovable(program.pid, plan, to).await;
                     Vec::new()
                 }
                 Ok(None) => Vec::new(),
@@ -219,15 +227,18 @@ impl Destination<'_> {
         rest
     }
 
-    async fn end_unmovable(self, root: u32, to: &ToCaller) {
+    async fn end_unmovable(self, root: u32, plan: &Plan, to: &ToCaller) {
         for _ in 0..MAX_FOUND {
-            let found = self.first_unmovable(root, &[]).await;
-            let Some(one) = found.filter(|one| one.pid != root && self.is_open()) else {
+            let found = self.first_unmovable(root, plan, &[]).await;
+            let Some(one) = found.filter(|one| one.top != root && self.is_open()) else {
                 return;
             };
-            let (pid, report) = (one.pid, one.loss("has ended"));
+            let (family, report) = (proc::family(one.top), one.loss("has ended"));
             tracing::warn!("{}", report.warning.escape_debug());
-            let is_gone = end(pid).await;
+            if plan.until_boot {
+                job::end_waiters(one.pid, one.top);
+            }
+            let is_gone = end(&family).await;
             send_all(to, [report]).await;
             if !is_gone {
                 return;
@@ -235,7 +246,12 @@ impl Destination<'_> {
         }
     }
 
-    async fn first_unmovable(self, root: u32, known: &[Unmovable]) -> Option<Unmovable> {
+    async fn first_unmovable(
+        self,
+        root: u32,
+        plan: &Plan,
+        known: &[Unmovable],
+    ) -> Option<Unmovable> {
         let Err(Failure::Refused(refusal)) = self.judge(root, known).await else {
             return None;
         };
@@ -244,21 +260,26 @@ impl Destination<'_> {
             pid,
             comm: proc::comm(pid),
             refusal,
+            top: if plan.until_boot {
+                job::first_of(pid, root)
+            } else {
+                pid
+            },
         })
     }
 
     /// A refusal names only one process, so this asks again without that. None of the result descends from another.
-    async fn all_unmovable(self, root: u32) -> Vec<Unmovable> {
+    async fn all_unmovable(self, root: u32, plan: &Plan) -> Vec<Unmovable> {
         let mut found = Vec::<Unmovable>::new();
         for _ in 0..MAX_FOUND {
-            let next = self.first_unmovable(root, &found).await;
+            let next = self.first_unmovable(root, plan, &found).await;
             let Some(one) = next else {
                 break;
             };
-            if one.pid == root {
+            if one.top == root {
                 return vec![one];
             }
-            found.retain(|old| !proc::ancestors(old.pid).contains(&one.pid));
+            found.retain(|old| !proc::ancestors(old.top).contains(&one.top));
             found.push(one);
         }
         found
@@ -266,14 +287,14 @@ impl Destination<'_> {
 }
 
 fn pids(all: &[Unmovable]) -> Vec<u32> {
-    all.iter().map(|one| one.pid).collect()
+    all.iter().map(|one| one.top).collect()
 }
 
 /// The question about a program in which these processes have ended.
 fn without(moves: &Moves, root: u32, ended: &[Unmovable]) -> About {
     About {
         intent: Intent::DRAIN,
-        companions: Companions::omitting(ended.iter().map(|one| one.pid)),
+        companions: Companions::omitting(ended.iter().map(|one| one.top)),
         ..moves.about(root)
     }
 }
@@ -283,7 +304,7 @@ fn foretell(program: Program, all: &[Unmovable], rest: Option<Drained>) -> Vec<P
     let Some(first) = all.first() else {
         return Vec::new();
     };
-    let has_rest = first.pid != program.pid;
+    let has_rest = first.top != program.pid;
     if let Some(report) = rest {
         let (pid, comm) = (program.pid, program.comm.escape_debug());
         let doubt = warns(format!(

@@ -309,6 +309,7 @@ impl Connection {
             "BringBack" => answer(caller.bring_back(p!(), self).await?),
             "Reboot" => answer(caller.reboot(p!()).await),
             "RebootStatus" => answer(caller.reboot_status().await),
+            "LastBoot" => answer(caller.last_boot(p!()).await),
             "CancelReboot" => answer(caller.cancel_reboot().await),
             "Terminals" => answer(caller.terminals().await),
             "Attach" => answer(caller.attach(p!()).await),

@@ -26,7 +26,7 @@ use unum_state::{Unique, json};
 use crate::pki::Credentials;
 use conversion::FORMAT1_NODE;
 pub use jobs::{LastMove, StoredJobs};
-use machine::Machine;
+pub use machine::Machine;
 pub use threads::Threads;
 pub(crate) use tunnel::Tunnel;
 

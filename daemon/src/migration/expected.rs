@@ -34,6 +34,8 @@ pub struct Arrival {
     pub stub: bool,
     /// Whether the stub was started. Before that, a missing stub does not mean that the process has arrived and ended.
     pub started: bool,
+    /// Whether it comes from an image. Those have limits of their own, and do not count here.
+    pub is_stored: bool,
 }
 
 /// Why this node does not prepare for a migration.
@@ -69,9 +71,11 @@ impl Expected {
             self.called_off.remove(i);
             return Err(Error::CalledOff);
         }
-        let of_user = self.incoming.values().filter(|a| a.uid == arrival.uid);
-        if self.incoming.len() >= MAX_EXPECTED || arrival.uid != 0 && of_user.count() >= MAX_OF_USER
-        {
+        let counted = || self.incoming.values().filter(|a| !a.is_stored);
+        let of_user = counted().filter(|a| a.uid == arrival.uid).count();
+        let is_full =
+            counted().count() >= MAX_EXPECTED || arrival.uid != 0 && of_user >= MAX_OF_USER;
+        if is_full && !arrival.is_stored {
             return Err(Error::TooMany);
         }
         if token == 0
@@ -152,6 +156,7 @@ mod tests {
             from: node(1),
             stub: true,
             started: false,
+            is_stored: false,
         }
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct Intent {
     pub takes_files: bool,
     /// Whether listening unix sockets stay, because the target could not bind them in an earlier attempt.
     pub leaves_listeners: bool,
+    /// Whether the processes go on on this machine, and only once. Then they can keep their connections to other machines.
+    pub returns: bool,
     pub accepts: Accepts,
 }
 
@@ -44,6 +46,7 @@ impl Intent {
         forwards: true,
         takes_files: false,
         leaves_listeners: false,
+        returns: false,
         accepts: Accepts::Losses,
     };
     pub(crate) const BALANCE: Self = Self {
@@ -68,6 +71,7 @@ impl Intent {
         ..Self::SUSPEND
     };
     pub(crate) const PARK: Self = Self {
+        returns: true,
         accepts: Accepts::Anything,
         ..Self::SUSPEND
     };

@@ -254,6 +254,7 @@ impl IncomingMigrations {
             from,
             stub,
             started: false,
+            is_stored: from == self.own,
         };
         self.add_arrival(token, arrival, owner_node, &uids)?;
         let room = self.reservations.reserve(&claim, &arriving).await;
@@ -300,6 +301,11 @@ impl IncomingMigrations {
             });
         }
         Ok(prepared)
+    }
+
+    /// An arriving process has all its memory, so it needs no reservation while it waits for its commit.
+    pub(crate) async fn note_built(&self, pid: u32) {
+        self.reservations.release(pid).await;
     }
 
     /// Notes that a process is on its way here, if it may still come.

@@ -171,7 +171,12 @@ impl UserScope {
         // As in ssid-drain.conf, which an older installation without packages has only for some names.
         limits.push((
             "Before",
-            vec!["ssid-drain.service", "ssid-detach.service"].into(),
+            vec![
+                "ssid-drain.service",
+                "ssid-detach.service",
+                "ssid-resume.service",
+            ]
+            .into(),
         ));
         timeout(CREATE_IN, self.create(cgroup, limits, pid))
             .await?

@@ -94,6 +94,11 @@ impl Kmod {
         self.newest_wire >= ssi::proto::wire::since::OPENERS.into()
     }
 
+    /// Whether parked programs can wait for each other, and keep their connections. That takes a later module than that of 0.3.0.
+    pub fn has_gate(&self) -> bool {
+        self.knows_openers()
+    }
+
     /// The version of the netlink protocol that the module speaks. It may be that of the last release.
     pub fn version(&self) -> u32 {
         self.version

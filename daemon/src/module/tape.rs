@@ -45,6 +45,8 @@ pub struct Storing<'a> {
     pub devices: &'a [Device],
     /// Whether the module asks for the names of its sockets.
     pub has_names: bool,
+    /// Whether the image has the connections to other machines.
+    pub is_same_machine: bool,
 }
 
 impl Tape {
@@ -129,16 +131,12 @@ impl Kmod {
         let (family, _) = Family::resolve(uapi::FAMILY, uapi::EVENTS, uapi::VERSION, ANSWER_IN)
             .map_err(Error::NotLoaded)?;
         let this = Self::with(Arc::new(family));
-        match this.ask_versions().await? {
-            (module, newest_wire) if module == this.version => Ok(Self {
-                newest_wire,
-                ..this
-            }),
-            (module, _) => Err(Error::Version {
-                module,
-                daemon: this.version,
-            }),
-        }
+        let (version, newest_wire) = this.ask_versions().await?;
+        Ok(Self {
+            version,
+            newest_wire,
+            ..this
+        })
     }
 
     /// Gives a machine that is in no cluster a range of PIDs. Returns the node whose range that is.
@@ -173,6 +171,7 @@ impl Kmod {
             for attr in [Attr::ForGood, Attr::TakesFiles]
                 .into_iter()
                 .chain(what.has_names.then_some(Attr::Pause))
+                .chain(what.is_same_machine.then_some(Attr::SameMachine))
             {
                 w.bytes(attr, &[])?;
             }
@@ -203,15 +202,24 @@ impl Kmod {
             .map(drop)
     }
 
-    /// Has the module read an expected family from a tape.
+    /// Has the module read an expected family from a tape. With `is_same_machine`, it gets the connections behind the gate.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn play(&self, token: u64, members: &[u64], tape: OwnedFd) -> Result<(), Error> {
+    pub async fn play(
+        &self,
+        token: u64,
+        members: &[u64],
+        is_same_machine: bool,
+        tape: OwnedFd,
+    ) -> Result<(), Error> {
         let fd = tape.as_raw_fd().cast_unsigned();
         let fill = |w: &mut uapi::Writer<'_>| {
             w.u64(Attr::Token, token)?;
             w.u32(Attr::Fd, fd)?;
+            if is_same_machine {
+                w.bytes(Attr::SameMachine, &[])?;
+            }
             w.bytes(Attr::Tokens, members.as_bytes())
         };
         self.call_with(Cmd::Play, &fill, tape).await.map(drop)

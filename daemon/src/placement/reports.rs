@@ -168,6 +168,14 @@ pub(crate) fn warns(warning: String) -> Progress {
     }
 }
 
+/// A warning that concerns one user.
+pub(crate) fn warns_user(uid: u32, warning: String) -> Progress {
+    Progress {
+        uid: Some(uid),
+        ..warns(warning)
+    }
+}
+
 /// A report of something that does no harm.
 pub(crate) fn notes(note: String) -> Progress {
     Progress {

@@ -20,7 +20,7 @@ const LOGINS: [&str; 4] = ["sshd", "sshd-session", "login", "cockpit-bridge"];
 pub const SHELLS: [&str; 8] = ["sh", "bash", "dash", "zsh", "fish", "ksh", "csh", "tcsh"];
 
 /// Whether the program `pid` is a login that only waits at a prompt, is attached to a tmux, a screen or a kept terminal, or
-/// checks or follows the reboot of the cluster. Blocks.
+/// checks or follows a reboot. Blocks.
 pub fn is_idle(pid: u32) -> bool {
     let is_login = |parent| LOGINS.contains(&proc::comm(parent).as_str());
     if !proc::parent(pid).is_some_and(is_login) {
@@ -75,7 +75,7 @@ fn only_waits(comm: &str, arguments: &[&str], has_terminal: bool, is_wrapper: bo
     match comm {
         "ssictl" => matches!(
             arguments,
-            ["cluster", "reboot", ..] | ["check" | "attach" | "why", ..]
+            ["cluster", "reboot", ..] | ["check" | "attach" | "why" | "reboot", ..]
         ),
         SCREEN => has_terminal,
         TMUX_CLIENT => {

@@ -33,6 +33,10 @@ pub struct Stat {
     pub session: u32,
     /// The device number of the terminal that controls it; 0 if it has none.
     pub terminal: u32,
+    /// The process group in the foreground of that terminal.
+    pub foreground: u32,
+    /// Whether it ignores SIGTSTP.
+    pub ignores_suspend: bool,
     /// Its threads.
     pub threads: u32,
     /// When it started, in clock ticks since the boot.
@@ -79,6 +83,9 @@ impl Stat {
             group: field::<i32>(&fields, 5)?.cast_unsigned(),
             session: field::<i32>(&fields, 6)?.cast_unsigned(),
             terminal: field::<i32>(&fields, 7)?.cast_unsigned(),
+            foreground: field::<i32>(&fields, 8)?.cast_unsigned(),
+            ignores_suspend: field::<u64>(&fields, 33)
+                .is_some_and(|set| set >> (libc::SIGTSTP - 1) & 1 != 0),
             threads,
             started: field(&fields, 22)?,
             is_running: state == 'R',
@@ -116,6 +123,8 @@ mod tests {
             group: 7,
             session: 5,
             terminal: 34_816,
+            foreground: 7,
+            ignores_suspend: false,
             threads: 3,
             started: 4711,
             is_running: false,

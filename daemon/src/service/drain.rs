@@ -55,7 +55,15 @@ impl Caller {
             .map_or(true, |cluster| cluster.node.peers().is_empty());
         Ok(
             match may_park && is_alone && self.lifecycle.config().checkpoints.park_at_shutdown {
-                true => park_all(self.lifecycle.images().await?, Plan::default()),
+                true => {
+                    // They would end with the machine anyway, and take their whole programs along.
+                    let plan = Plan {
+                        end_unmovable: true,
+                        until_boot: true,
+                        ..Plan::default()
+                    };
+                    park_all(self.lifecycle.images().await?, plan)
+                }
                 false => cluster?.drainer.detach_for_shutdown(),
             },
         )
@@ -179,6 +187,8 @@ async fn pass_on<C: Client<DrainReply>>(
                     loss: (!progress.loss.is_empty()).then_some(progress.loss),
                     warning: (!progress.warning.is_empty()).then_some(progress.warning),
                     note: (!progress.note.is_empty()).then_some(progress.note),
+                    uid: progress.uid,
+                    ends: progress.ends,
                     verdict: None,
                     transfer: progress.transfer.map(Into::into),
                 };

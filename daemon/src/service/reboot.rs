@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The methods that reboot all nodes. Every user may ask how far that is.
+//! The methods that reboot all nodes. Every user may ask how far that is, and what a reboot has done to his programs.
 
 use unum_api::failure::Failure;
-use unum_api::reboot::{RebootParameters, RebootReply};
+use unum_api::reboot::{LastBootParameters, LastBootReply, RebootParameters, RebootReply};
 
 use super::Caller;
+use crate::base::next_kernel;
+use crate::this_node::blocking;
 
 impl Caller {
     pub(crate) async fn reboot(&self, p: RebootParameters) -> Result<RebootReply, Failure> {
@@ -35,6 +37,16 @@ impl Caller {
         };
         let reboot = self.govern("CancelReboot", "", work).await?;
         Ok(RebootReply { reboot })
+    }
+
+    pub(crate) async fn last_boot(&self, p: LastBootParameters) -> Result<LastBootReply, Failure> {
+        let (images, user) = (self.lifecycle.images().await?, self.user);
+        let only_news = p.news == Some(true);
+        blocking(move || LastBootReply {
+            kernel: (!only_news).then(next_kernel::facts),
+            ..images.last_boot(user, only_news)
+        })
+        .await
     }
 
     pub(crate) async fn reboot_status(&self) -> Result<RebootReply, Failure> {

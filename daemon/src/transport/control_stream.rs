@@ -33,6 +33,7 @@ const MAX_BACKLOG_BYTES: usize = 256 * 1024;
 
 /// An item from a control connection for the task of the peer.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "their queue is short")]
 pub enum Heard {
     /// A message.
     Said(Body),

@@ -126,6 +126,8 @@ impl Image {
 pub struct Expected {
     /// The node from which it comes.
     pub from: NodeId,
+    /// Identifies its migration.
+    pub token: u64,
     /// Its PID.
     pub pid: u32,
     /// The roots of other families that come with it.

@@ -4,9 +4,11 @@
 
 use super::root::Root;
 use crate::image::Creds;
+use crate::link::gate;
+use crate::link::tape::{playing, Tape};
 use crate::sys::errno::EADDRINUSE;
 use crate::sys::fs::file::Held;
-use crate::sys::net::ends::{Connections, Stage};
+use crate::sys::net::ends::{Connection, Connections, Stage};
 use crate::sys::net::ports::{Ports, Saved};
 use crate::sys::prelude::*;
 use crate::sys::task;
@@ -20,15 +22,51 @@ fn has_own_port(socket: &Saved) -> bool {
     )
 }
 
+/// Whether a socket has a TCP connection whose other end is not among `inside`, and not on this machine.
+fn is_outside(socket: &Saved, inside: &Connections) -> bool {
+    let ends = socket.ends();
+    socket.stage() != Stage::Datagrams && ends.lead_out() && inside.get(&ends.reversed()).is_none()
+}
+
+/// Resets the connections of a stored image to other machines, unless they have waited behind the gate for this arrival. Returns
+/// the new states, and the connections that go on.
+#[inline(never)]
+fn settle_outside(states: &[u8], tape: &Tape) -> Result<(KVVec<u8>, Connections)> {
+    let (mut rest, mut inside) = (states, Connections::new());
+    while !rest.is_empty() {
+        inside.try_create_and_insert(Saved::take(&mut rest)?.ends(), (), GFP_KERNEL)?;
+    }
+    let (mut rest, mut new, mut kept) = (states, KVVec::new(), Connections::new());
+    while let whole @ [_, ..] = rest {
+        let one = Saved::take(&mut rest)?;
+        let ends = one.ends();
+        if is_outside(&one, &inside) {
+            let is_free = || Connection::find(ends).is_none_or(|other| other.is_over());
+            if !(tape.is_same_machine && gate::holds(&ends) && ends.begin_here() && is_free()) {
+                one.write_reset(&mut new)?;
+                continue;
+            }
+            ends.add_to(&mut kept)?;
+        }
+        let taken = whole.get(..whole.len().saturating_sub(rest.len()));
+        new.extend_from_slice(taken.ok_or(EBADMSG)?, GFP_KERNEL)?;
+    }
+    Ok((new, kept))
+}
+
 /// The connections among these states, and those of the first `files` sockets whose ports may be refused.
 #[inline(never)]
-fn read(mut states: &[u8], mut files: usize) -> Result<(Connections, KVVec<Saved>)> {
+fn read(
+    mut states: &[u8],
+    mut files: usize,
+    outside: &Connections,
+) -> Result<(Connections, KVVec<Saved>)> {
     let (mut connections, mut bound, mut queued) = (Connections::new(), KVVec::new(), 0);
     while !states.is_empty() {
         let one = Saved::take(&mut states)?;
         let ends = one.ends();
         // With `IP_FREEBIND`, bind(2) would accept the address of another machine.
-        if !ends.are_here() {
+        if !ends.are_here() && outside.get(&ends).is_none() {
             return Err(EBADMSG);
         }
         if !has_own_port(&one) {
@@ -57,7 +95,13 @@ pub(super) fn restore(
     root: &Root,
     creds: Option<Creds>,
 ) -> Result<KBox<Ports>> {
-    let (connections, bound) = read(states, sockets.len())?;
+    let tape = playing::get(root.expected.token);
+    let (settled, outside) = match tape {
+        Some(tape) => settle_outside(states, &tape).map(|(new, kept)| (Some(new), kept))?,
+        None => (None, Connections::new()),
+    };
+    let states = settled.as_deref().unwrap_or(states);
+    let (connections, bound) = read(states, sockets.len(), &outside)?;
     if !bound.is_empty() {
         let first_refused = move || {
             let refused = bound.iter().find(|s| s.try_port(has_own_port(s)).is_err());

@@ -4,7 +4,7 @@
 
 use super::{answer_list, records};
 use crate::link::tape::Tape;
-use crate::link::{self, lease};
+use crate::link::{self, gate, lease};
 use crate::migration;
 use crate::process::{devices, protected};
 use crate::proto::tape::Afterwards;
@@ -27,13 +27,24 @@ pub(super) fn play(req: &Request<'_>, a: &Attrs<'_>) -> Result {
         }
         return req.answer(&[]);
     }
-    let (tape, here) = (Tape::of_caller(a.u32(Attr::Fd)?)?, link::me().ok_or(ENXIO)?);
+    let tape = Tape::of_caller(a.u32(Attr::Fd)?, a.get(Attr::SameMachine).is_some())?;
+    let here = link::me().ok_or(ENXIO)?;
     migration::play(
         tape,
         here,
         a.u64(Attr::Token)?,
         records(a.bytes(Attr::Tokens)?)?,
     )?;
+    req.answer(&[])
+}
+
+#[inline(never)]
+pub(super) fn gate(req: &Request<'_>, a: &Attrs<'_>) -> Result {
+    let connections = records(a.bytes(Attr::Connections)?)?;
+    match a.u32(Attr::ForMs) {
+        Ok(ms) => gate::shut(&connections, ms)?,
+        Err(_) => gate::open(&connections)?,
+    }
     req.answer(&[])
 }
 

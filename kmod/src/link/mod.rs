@@ -52,6 +52,7 @@ pub use crate::proto::session::Urgency;
 mod bench;
 mod channel;
 mod compressor;
+pub mod gate;
 mod lanes;
 pub mod lease;
 mod reader;

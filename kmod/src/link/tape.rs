@@ -28,6 +28,8 @@ table! {
 #[pin_data]
 pub struct Tape {
     socket: Held,
+    /// Whether an arrival gets back the connections for which the [gate](super::gate) is shut.
+    pub is_same_machine: bool,
     #[pin]
     batches: Mutex<Batches>,
 }
@@ -45,7 +47,7 @@ struct Batches {
 impl Tape {
     /// # Errors
     /// `EBADF` unless this is a socket of the caller; `EAGAIN`, `EFAULT` unless that names his buffers; `ENOMEM`.
-    pub fn of_caller(fd: u32) -> Result<Arc<Self>> {
+    pub fn of_caller(fd: u32, is_same_machine: bool) -> Result<Arc<Self>> {
         let socket = Held::of_caller(fd)
             .filter(|file| file.as_socket().is_some())
             .ok_or(EBADF)?;
@@ -57,9 +59,14 @@ impl Tape {
                 .push(Pinned::of_caller(addr, BUFFER_PAGES)?, GFP_KERNEL)?;
         }
         Arc::pin_init(
-            pin_init!(Self { socket, batches <- new_mutex!(batches) }),
+            pin_init!(Self { socket, is_same_machine, batches <- new_mutex!(batches) }),
             GFP_KERNEL,
         )
+    }
+
+    /// Lets go of the buffers when all pages have passed. Hundreds of tapes may wait for their commits together.
+    pub fn drop_buffers(&self) {
+        self.batches.lock().buffers.clear();
     }
 
     fn send(&self, bytes: &[u8]) -> Result<usize> {

@@ -28,6 +28,8 @@ pub struct Target {
     pub only_unstarted: bool,
     /// What becomes of the process if the target is a disk.
     pub stored: Option<Afterwards>,
+    /// Whether the process is to go on from that disk on this machine, and only once.
+    pub is_same_machine: bool,
 }
 
 impl Target {
@@ -42,6 +44,7 @@ impl Target {
             has_segments: true,
             only_unstarted: false,
             stored: None,
+            is_same_machine: false,
         }
     }
 

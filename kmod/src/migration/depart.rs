@@ -73,6 +73,8 @@ pub struct AtTarget<'a> {
     pub only_unstarted: bool,
     /// If it is a disk: what becomes of the process, and the caller's descriptor of the tape.
     pub stored: Option<(Afterwards, u32)>,
+    /// See [`Target::is_same_machine`].
+    pub is_same_machine: bool,
 }
 
 /// Starts to move `pid` and its `companions` to `to`, or returns the reason why that is impossible. Events report what follows.
@@ -90,7 +92,7 @@ pub fn migrate(
     let here = link::me().ok_or(ENOTCONN)?;
     let tape = there
         .stored
-        .map(|(_, fd)| Tape::of_caller(fd))
+        .map(|(_, fd)| Tape::of_caller(fd, false))
         .transpose()?;
     if (to == here) != tape.is_some() {
         return Ok(Some(Refusal::new(Reason::AlreadyThere)));
@@ -104,6 +106,7 @@ pub fn migrate(
         has_segments: there.has_segments,
         only_unstarted: there.only_unstarted,
         stored: there.stored.map(|how| how.0),
+        is_same_machine: there.is_same_machine && tape.is_some(),
         ..Target::new(Some(to))
     };
     let of = Move {

@@ -89,7 +89,10 @@ fn frame(tape: &Tape, here: NodeId, kind: Kind, payload: &[u8]) -> Result {
             .into_iter()
             .try_for_each(|class| pager::frame(here, class, kind, payload)),
         Kind::Commit => incoming::committed(here, wire::split::<Notice>(payload)?.0, &[]),
-        Kind::Working => Ok(()),
+        Kind::Working => {
+            tape.drop_buffers();
+            Ok(())
+        }
         _ => Err(EPROTO),
     }
 }

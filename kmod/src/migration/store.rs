@@ -13,12 +13,13 @@ use crate::capture::{Judged, Refusal};
 use crate::link::tape::Tape;
 use crate::proto::migration::{Contents, CHUNK_BYTES};
 use crate::proto::tape::Afterwards;
-use crate::proto::uapi::{Reason, Writer};
+use crate::proto::uapi::{ConnectionEnds, Reason, Writer};
 use crate::proto::wire::{self, Kind};
 use crate::puppet::Next;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;
+use zerocopy::IntoBytes;
 
 /// Stores the family whose image is `written`, and reports the outcome.
 #[inline(never)]
@@ -54,13 +55,19 @@ fn report(m: &Leaving, tape: &Tape, result: Judged<()>) -> Result {
     tape.write(Kind::Ended, w.finish())
 }
 
-/// Answers the requests of ssid until it says `last`.
+/// Answers the requests of ssid until it says `last`. Then checks that no other process has changed what the image has, unless ssid
+/// relies on an earlier check.
 #[inline(never)]
 fn serve(m: &Leaving, tape: &Tape, movers: &Movers, last: Kind) -> Judged<()> {
     let mut buffer = KVVec::new();
     loop {
         match tape.read(&mut buffer)? {
+            (kind, []) if kind == last => return movers.must_be_alone(),
             (kind, _) if kind == last => return Ok(()),
+            (Kind::Ready, _) => {
+                movers.must_be_alone()?;
+                tape.write(Kind::Ready, &[])?;
+            }
             (Kind::Working | Kind::Batch, _) => {}
             (Kind::ContentsAsk, payload) => {
                 let (ask, _) = wire::split::<Contents>(payload).map_err(Error::from)?;
@@ -84,6 +91,15 @@ fn must_be_readable(image: &[u8]) -> Judged<()> {
     })
 }
 
+/// Names the connections to other machines that the image has.
+#[inline(never)]
+fn tell_outside(tape: &Tape, movers: &Movers) -> Result {
+    const IN_CHUNK: usize = CHUNK_BYTES / size_of::<ConnectionEnds>();
+    let all = movers.own.outside()?;
+    all.chunks(IN_CHUNK)
+        .try_for_each(|some| tape.write(Kind::Connections, some.as_bytes()))
+}
+
 /// Writes all but the pages of the members that fork. Afterwards the family goes on, or is killed.
 #[inline(never)]
 fn in_pause(
@@ -98,11 +114,11 @@ fn in_pause(
         .chunks(CHUNK_BYTES)
         .try_for_each(|part| tape.write(Kind::Image, part))?;
     drop(image);
+    tell_outside(tape, &movers)?;
     tape.write(Kind::Ready, &[])?;
     m.timing.took(|r, us| r.sent_us = us);
     serve(m, tape, &movers, Kind::Ready)?;
     m.timing.took(|r, us| r.ready_us = us);
-    movers.must_be_alone()?;
     for one in &mut movers.all {
         let Some(source) = one.source.clone() else {
             continue;
@@ -124,8 +140,8 @@ fn in_pause(
     }
     if m.there.stored == Some(Afterwards::Ends) {
         tape.write(Kind::PagesEnd, &[])?;
+        tape.drop_buffers();
         serve(m, tape, &movers, Kind::Commit)?;
-        movers.must_be_alone()?;
         end(m, &mut movers);
     }
     Ok(())

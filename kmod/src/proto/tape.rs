@@ -7,17 +7,20 @@
 //! module                           ssid
 //!   stop the family   <- Working ->  with `Attr::Pause`: the value of `Attr::NewNames`
 //!                     -- Image -->   the records, in parts without heads
+//!                     -- Connections ->  with `Attr::SameMachine`
 //!                     -- Ready -->
 //!                     <-- ContentsAsk
 //!                     -- Contents ->
 //!                     <-- Ready --   has noted the open files
 //!   fork, and let go  <- Batch ---->
 //!                     -- PagesEnd ->
-//!   or else end it    <-- Commit --  the image is on the disk
+//!   is it unchanged?  <- Ready ---->  any number of times
+//!   or else end it    <-- Commit --  the image is on the disk; with a payload, that question is not asked again
 //!                     -- Ended -->   the attributes of `Cmd::Migrated`
 //! ```
 //!
 //! For an arrival, ssid acts as the source. Each pager sends `PagesAll` before `Ready`, and gets all its pages before the commit.
+//! After those, `Working` postpones the commit.
 //! Either side gives up by closing the stream.
 //!
 //! Streamed pages bypass the socket. It begins with the addresses (`u64`) of [`BUFFERS`] buffers of ssid. A `Batch` has the number of

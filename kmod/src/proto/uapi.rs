@@ -23,7 +23,7 @@ pub const FAMILY: &str = "ssi";
 /// The multicast group that carries the module's events.
 pub const EVENTS: &str = "events";
 /// Version of this protocol. The module speaks no other.
-pub const VERSION: u8 = 7;
+pub const VERSION: u8 = 8;
 /// The oldest version that ssid speaks, too: after an upgrade, the module of the last release stays until the next boot. It
 /// ignores attributes that it does not know, and refuses such commands with `EOPNOTSUPP`.
 pub const OLDEST_VERSION: u8 = 7;
@@ -121,6 +121,9 @@ numbered! {
         /// Freeze the families [`Attr::Generations`] when the lease ends. Thaw that of [`Attr::Pid`], or kill it if there is an
         /// [`Attr::Errno`]. The answer has the [`Attr::Generations`] of those that are frozen.
         Protect = 24,
+        /// Drop the packets of [`Attr::Connections`], and of those named before, for at least [`Attr::ForMs`]. Without a time, let
+        /// the packets of these connections pass again. It may come before [`Cmd::Hello`].
+        Gate = 25,
         /// Event: the socket of [`Attr::Peer`] and [`Attr::Class`] broke ([`Attr::Errno`]); ssid must connect again.
         LinkDown = 32,
         /// Event: the migration [`Attr::Token`] of [`Attr::Pid`] has ended at the source. [`Attr::Errno`] is 0 with an
@@ -147,7 +150,10 @@ numbered! {
 }
 
 /// Number of commands. They have the numbers from 1 on, without gaps. The kernel passes on no others.
-pub const COMMANDS: u8 = Cmd::Protect as u8;
+pub const COMMANDS: u8 = Cmd::Gate as u8;
+
+/// The most connections for which [`Cmd::Gate`] drops packets.
+pub const MAX_GATED: usize = 32_768;
 
 /// The names of the programs whose parallel children do not depend on each other. GNU parallel is `perl`.
 pub const STARTERS: [&str; 6] = ["make", "gmake", "ninja", "xargs", "parallel", "perl"];
@@ -297,6 +303,11 @@ pub enum Attr {
     Alone = 134,
     /// No value. In [`Cmd::Expect`]: the memory has to be here before the commit.
     MemoryFirst = 135,
+    /// No value. In [`Cmd::Migrate`] to a tape: the image has the TCP connections to other machines. In [`Cmd::Play`]: those go on
+    /// for which [`Cmd::Gate`] drops the packets. All others are reset.
+    SameMachine = 136,
+    /// Array of [`ConnectionEnds`].
+    Connections = 137,
 }
 
 /// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.
@@ -374,6 +385,18 @@ aligned! {
         pub new_port: u16,
         /// 1 for UDP.
         pub is_udp: u16,
+    }
+
+    /// The names of a TCP connection. Addresses of IPv4 are mapped into IPv6.
+    pub struct ConnectionEnds {
+        /// The address on this machine.
+        pub local: [u8; 16],
+        /// The address of the peer.
+        pub peer: [u8; 16],
+        /// The port on this machine.
+        pub local_port: u16,
+        /// The port of the peer.
+        pub peer_port: u16,
     }
 
     /// Identifies a file and its last change, with the values of stat(2).

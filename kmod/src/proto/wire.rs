@@ -170,6 +170,8 @@ numbered! {
         Compressed = 58,
         /// Only on a [tape](super::tape): frames of pages whose data is in a buffer of ssid.
         Batch = 59,
+        /// Only on a tape: the [`super::uapi::ConnectionEnds`] of an image's connections to other machines.
+        Connections = 60,
         /// [`super::migration::Begin`] and image records: a process arrives.
         Image = 16,
         /// More image records of the same process.

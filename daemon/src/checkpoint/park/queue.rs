@@ -2,6 +2,8 @@
 
 //! Parks the programs of all users. At a shutdown a refusal is a death, so nothing that one user does may cost another his programs.
 //!
+//! A program whose image is written stands still until all others are stored, so that none of them sees another one end.
+//!
 //! Users take turns, and a step that hangs loses its turn. Each user begins with an equal share of the disk. One who needs more gets
 //! twice the share when all users with smaller ones are done, and so on until he may take all that is left.
 
@@ -17,26 +19,27 @@ use unum_api::failure::Failure;
 use unum_api::subordinate::charged;
 
 use super::temporary::Files;
-use super::{REPORT_EVERY, new_turns};
+use super::{ALONE_FOR, REPORT_EVERY, new_turns};
 use crate::base::priority::like_caller;
 use crate::base::turns::{Turn, Turns};
 use crate::base::user::User;
 use crate::checkpoint::error::Result;
+use crate::checkpoint::frozen::Frozen;
 use crate::checkpoint::order::Order;
+use crate::checkpoint::take::Taken;
 use crate::checkpoint::{Images, lock, on_thread, wait};
 use crate::migration::companions::{Companions, convoys};
 use crate::migration::intent::Intent;
 use crate::migration::logins;
-use crate::migration::plan::Plan;
 use crate::migration::plan::parking_room::Size;
 use crate::migration::state::Selection;
 use crate::migration::state::ipc::shared_by;
-use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns};
+use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns, warns_user};
 use crate::process::bonds::Tables;
 use crate::process::programs::Program;
 use crate::process::{ipc, proc};
 use crate::this_node::blocking;
-use crate::transport::messages::checkpoint::{Head, Purpose};
+use crate::transport::messages::checkpoint::Purpose;
 use crate::transport::messages::{Drained, Transfer};
 
 /// A park ends when nothing has happened for this time, before systemd would end it.
@@ -45,8 +48,8 @@ const STALLED: Duration = Duration::from_mins(4);
 const QUIET: Duration = Duration::from_secs(30);
 /// The fewest and the most further attempts for such a program. Each pause is a second longer than the last.
 const RETRIES: (u64, u64) = (1, 20);
-/// For how long a program holds up the next one of its user, or the next one that needs more than its first share.
-const ALONE_FOR: Duration = Duration::from_mins(1);
+/// How often the images are checked, and stored again, before the programs end.
+const CONFIRMATIONS: usize = 3;
 
 const STARTED_ANEW: &str = "systemd or cron starts it anew";
 
@@ -104,6 +107,23 @@ struct State {
     stored_bytes: u64,
     /// When the last program was reported, or the last page was written or read.
     progressed: Instant,
+    /// The programs that are stored, and wait for the others. Without this list, each ends at once.
+    frozen: Option<Vec<Stored>>,
+}
+
+/// A last step for a program that stands still.
+#[derive(Clone, Copy, PartialEq)]
+enum Last {
+    Confirm,
+    End,
+    /// The images of all programs have just been confirmed.
+    EndConfirmed,
+}
+
+/// The image of a convoy.
+struct Stored {
+    convoy: Vec<Program>,
+    taken: Taken,
 }
 
 impl Images {
@@ -211,7 +231,8 @@ impl Images {
         let work = accounts
             .into_iter()
             .map(|(user, uids)| like_caller(Arc::clone(&park).account(user, uids)));
-        let unfinished = park.follow(work.collect()).await;
+        let saved = park.follow(work.collect()).await;
+        let retried = park.end_all().await;
         let stalled = std::mem::take(&mut lock(&park.state).due);
         for (program, _) in stalled.into_values() {
             send_all(
@@ -221,14 +242,21 @@ impl Images {
             .await;
         }
         // Temporary files get the room that no program has needed.
-        let work = unfinished.into_iter().flatten().map(|(uid, files)| {
-            let park = Arc::clone(&park);
-            files.claim.set_share(Some(u64::MAX));
-            like_caller(async move {
-                park.finish_files(uid, park.save_files(&files).await, files)
-                    .await
-            })
-        });
+        let work = saved
+            .into_iter()
+            .flatten()
+            .map(|(uid, files, is_complete)| {
+                let (park, is_complete) =
+                    (Arc::clone(&park), is_complete && !retried.contains(&uid));
+                files.claim.set_share(Some(u64::MAX));
+                like_caller(async move {
+                    let notes = match is_complete {
+                        true => Ok(Vec::new()),
+                        false => park.save_files(&files).await,
+                    };
+                    park.finish_files(uid, notes, files).await
+                })
+            });
         park.follow(work.collect()).await;
 
         let bytes = lock(&park.state).stored_bytes;
@@ -263,6 +291,7 @@ impl Park {
             let bytes = Size::of(program.pid).own_bytes;
             (program.pid, (program, bytes))
         };
+        let waits = !is_dry && images.here.module.has_gate();
         Self {
             images,
             caller,
@@ -278,6 +307,7 @@ impl Park {
                 shares: users.iter().map(|user| (*user, first_share)).collect(),
                 stored_bytes: 0,
                 progressed: Instant::now(),
+                frozen: waits.then(Vec::new),
             }),
         }
     }
@@ -299,12 +329,19 @@ impl Park {
         let before = moved_bytes();
         let total = self.due_bytes();
         let mut results = Vec::new();
-        let mut told = None;
+        let (mut told, mut postponed) = (None, Instant::now());
         loop {
             match timeout(REPORT_EVERY, work.join_next()).await {
                 Ok(None) => return results,
                 Ok(Some(result)) => results.extend(result),
                 Err(_) => {}
+            }
+            if postponed.elapsed() > ALONE_FOR {
+                postponed = Instant::now();
+                let state = lock(&self.state);
+                let all = state.frozen.iter().flatten();
+                all.flat_map(|one| &one.taken.frozen)
+                    .for_each(Frozen::postpone);
             }
             // All is written, and read back.
             let done_bytes = (moved_bytes() - before) / 2;
@@ -336,26 +373,24 @@ impl Park {
         on_thread(move || work(&images)).await
     }
 
-    /// Parks the programs of a user, by their UIDs. Returns the images of temporary files that are not complete.
+    /// Parks the programs of a user, by their UIDs. Returns the images of their temporary files, and whether each is complete.
     async fn account(
         self: Arc<Self>,
         user: u32,
         uids: BTreeMap<u32, Vec<Program>>,
-    ) -> Vec<(u32, Arc<Files>)> {
-        let mut unfinished = Vec::new();
+    ) -> Vec<(u32, Arc<Files>, bool)> {
+        let mut saved = Vec::new();
         for (uid, programs) in uids {
-            // The files are saved before the first program ends, and again after the last.
+            // The files are saved before the first program is stored, and again after the last.
             let files = self.begin_files(uid, programs[0].pid).await;
             let id = files.as_ref().map(|files| files.claim.id.clone());
             self.programs(programs, id.unwrap_or_default()).await;
             let Some(files) = files else { continue };
-            match self.save_files(&files).await {
-                Ok(notes) if notes.is_empty() => self.finish_files(uid, Ok(notes), files).await,
-                _ => unfinished.push((uid, files)),
-            }
+            let notes = self.save_files(&files).await;
+            saved.push((uid, files, notes.is_ok_and(|notes| notes.is_empty())));
         }
         lock(&self.state).shares.remove(&user);
-        unfinished
+        saved
     }
 
     async fn begin_files(&self, uid: u32, pid: u32) -> Option<Arc<Files>> {
@@ -407,7 +442,7 @@ impl Park {
         for note in notes
             .unwrap_or_else(|e| vec![format!("a boot may lose their temporary files: {}", e.0)])
         {
-            send_all(&self.to, [warns(format!("user {uid}: {note}"))]).await;
+            send_all(&self.to, [warns_user(uid, format!("user {uid}: {note}"))]).await;
         }
     }
 
@@ -446,9 +481,89 @@ impl Park {
                     );
                     due.extend(self.split(convoy).await);
                 }
+                Ok(taken) if taken.frozen.is_some() => self.freeze(Stored { convoy, taken }).await,
                 result => self.report(convoy, result).await,
             }
         }
+    }
+
+    /// Has programs wait for the others. They end at once if those have ended meanwhile.
+    async fn freeze(&self, stored: Stored) {
+        let late = {
+            let state = &mut *lock(&self.state);
+            for program in &stored.convoy {
+                state.due.remove(&program.pid);
+            }
+            match &mut state.frozen {
+                Some(frozen) => return frozen.push(stored),
+                None => stored,
+            }
+        };
+        let Stored { convoy, taken } = late;
+        self.report(convoy, self.finish(taken, Last::End).await)
+            .await;
+    }
+
+    async fn finish(&self, mut taken: Taken, last: Last) -> Result<Taken> {
+        let finish = move |images: &Images| {
+            match last {
+                Last::Confirm => taken.confirm(images),
+                Last::End | Last::EndConfirmed => taken.end(images, last == Last::EndConfirmed),
+            }
+            .map(|()| taken)
+        };
+        self.step(finish).await
+    }
+
+    /// Ends the programs that stand still. One whose image others have outdated is first stored again, while those stand still.
+    /// Returns the UIDs of such programs.
+    async fn end_all(self: &Arc<Self>) -> BTreeSet<u32> {
+        let (mut retried, mut last) = (BTreeSet::new(), Last::End);
+        for _ in 0..CONFIRMATIONS {
+            let again = self.finish_all(Last::Confirm).await;
+            if again.is_empty() {
+                last = Last::EndConfirmed;
+                break;
+            }
+            retried.extend(again);
+        }
+        retried.extend(self.finish_all(last).await);
+        retried
+    }
+
+    /// Does a last step for all programs that stand still. Those for which it fails are stored again, and their UIDs are returned.
+    async fn finish_all(self: &Arc<Self>, last: Last) -> Vec<u32> {
+        let frozen = {
+            let frozen = &mut lock(&self.state).frozen;
+            match last {
+                Last::Confirm => frozen.as_mut().map(std::mem::take),
+                Last::End | Last::EndConfirmed => frozen.take(),
+            }
+        };
+        let finish = |Stored { convoy, taken }| {
+            let park = Arc::clone(self);
+            like_caller(async move {
+                let (uid, files) = (convoy[0].uid, taken.head.files.clone());
+                match park.finish(taken, last).await {
+                    Ok(taken) if taken.frozen.is_some() => {
+                        park.freeze(Stored { convoy, taken }).await
+                    }
+                    Ok(taken) => park.report(convoy, Ok(taken)).await,
+                    Err(e) => {
+                        tracing::info!(pid = convoy[0].pid, "it is stored again: {}", e.0);
+                        let again = convoy.iter().map(|one| (one.pid, (one.clone(), 0)));
+                        lock(&park.state).due.extend(again);
+                        park.convoy(convoy, files).await;
+                        return Some(uid);
+                    }
+                }
+                None
+            })
+        };
+        let retried = self
+            .follow(frozen.into_iter().flatten().map(finish).collect())
+            .await;
+        retried.into_iter().flatten().collect()
     }
 
     /// The parts of a convoy that has failed. System V objects also join programs that share none, so those are parted first.
@@ -464,9 +579,10 @@ impl Park {
         }
     }
 
-    async fn store(&self, convoy: &[Program], files: &str) -> Result<(Head, Plan)> {
+    async fn store(&self, convoy: &[Program], files: &str) -> Result<Taken> {
         let user = charged(convoy[0].uid);
-        let mut share = lock(&self.state).shares[&user];
+        let share = lock(&self.state).shares.get(&user).copied();
+        let mut share = share.unwrap_or(self.first_share);
         let mut retries = 0;
         loop {
             let roots = convoy.iter().map(|program| program.pid).collect();
@@ -480,7 +596,15 @@ impl Park {
                 true => Some(self.turn_for(user, share).await),
                 false => None,
             };
-            let result = self.step(move |images| images.take_with_plan(order)).await;
+            let waits = lock(&self.state).frozen.is_some();
+            let take = move |images: &Images| {
+                let mut taken = images.take_without_ending(order)?;
+                if !waits {
+                    taken.end(images, false)?;
+                }
+                Ok(taken)
+            };
+            let result = self.step(take).await;
             drop(turn);
             let may_retry = retries < RETRIES.0
                 || retries < RETRIES.1 && lock(&self.state).progressed.elapsed() < QUIET;
@@ -514,13 +638,14 @@ impl Park {
         self.large.take().await
     }
 
-    async fn report(&self, convoy: Vec<Program>, mut result: Result<(Head, Plan)>) {
+    async fn report(&self, convoy: Vec<Program>, mut result: Result<Taken>) {
+        lock(&self.state).progressed = Instant::now();
         for program in convoy {
             let pid = program.pid;
             lock(&self.state).due.remove(&pid);
             let report = match &mut result {
                 // The notes and the size are reported with the first program.
-                Ok((head, plan)) => {
+                Ok(Taken { head, plan, .. }) => {
                     let items = if self.is_dry {
                         plan.encode()
                     } else {
@@ -529,7 +654,7 @@ impl Park {
                     plan.items.clear();
                     for note in std::mem::take(&mut head.notes) {
                         let text = format!("{pid} {}: {note}", program.comm.escape_debug());
-                        send_all(&self.to, [warns(text)]).await;
+                        send_all(&self.to, [warns_user(program.uid, text)]).await;
                     }
                     lock(&self.state).stored_bytes += head.bytes;
                     Drained {

@@ -217,6 +217,7 @@ impl Images {
     /// begins that, and each waits for it, but no longer than [`NAMES_IN`].
     pub(crate) async fn restore_names(self: &Arc<Self>) {
         let once = || async {
+            self.delay_logins();
             let work = tokio::spawn(urgent(Arc::clone(self).restore_for_all()));
             if tokio::time::timeout(NAMES_IN, work).await.is_err() {
                 tracing::warn!(

@@ -271,6 +271,11 @@ impl Reservations {
         }
     }
 
+    /// Ends the reservation for the tree with this root.
+    pub async fn release(&self, pid: u32) {
+        self.claims.lock().await.retain(|claim| claim.pid != pid);
+    }
+
     /// Also forgets the claims that are settled.
     async fn judge(
         &self,

@@ -95,12 +95,34 @@ impl State for Descriptors {
     fn examples(table: &mut super::Examples) {
         for (what, object) in [
             ("a pipe from another program", Object::Pipe(7)),
-            ("a connection to a database", Object::client_of("/run/db")),
+            (
+                "a connection to a local database",
+                Object::client_of("/run/db"),
+            ),
         ] {
             table.row(what, |_, _| Self {
                 staying: [(5, [object.clone()].into())].into(),
                 created: None,
             });
         }
+        // The module takes it along if the processes return.
+        table.row("a TCP connection to another machine", |intent, _| {
+            let connection = Object::Socket {
+                protocol: crate::process::object::Protocol::Tcp,
+                own: Some("192.0.2.1:40000".into()),
+                peer: Some("192.0.2.2:22".into()),
+            };
+            Self {
+                staying: [(
+                    5,
+                    (!intent.returns)
+                        .then_some(connection)
+                        .into_iter()
+                        .collect(),
+                )]
+                .into(),
+                created: None,
+            }
+        });
     }
 }

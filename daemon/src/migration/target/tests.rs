@@ -60,6 +60,7 @@ async fn arrival_is_kept_until_its_stub_has_started() {
     let incoming = IncomingMigrations::new(own, module, Arc::default(), stubs);
     let pid = from.first_pid();
     let arrival = Arrival {
+        is_stored: false,
         uid: 0,
         pid,
         from,

@@ -389,6 +389,12 @@ pub struct Progress {
     /// What a drain does beside moving programs, and that does no harm. Since protocol 15.
     #[prost(string, tag = "40")]
     pub note: String,
+    /// The user whom the warning concerns, if that is known. Since protocol 15.
+    #[prost(uint32, optional, tag = "41")]
+    pub uid: Option<u32>,
+    /// The unmovable process that the drain ends with its descendants, if the warning is about that. Since protocol 15.
+    #[prost(uint32, optional, tag = "42")]
+    pub ends: Option<u32>,
 }
 
 /// How far the memory of a move, or of all moves of a node, has come.

@@ -258,7 +258,7 @@ impl OwnFiles {
             own.note_epoll_entries(together)?;
             own.note_sessions(together)?;
             own.network = network.map(network::stop).transpose()?;
-            own.stop_ports(connections, together.names)?;
+            own.stop_ports(connections, together)?;
         }
         Ok(Some(own))
     }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
 //! Which sockets of the node's own network go along with processes that leave for good: those for which the target has addresses, and
-//! whose peers do not stay.
+//! whose peers do not stay. Processes that return to this machine also keep their connections to other machines.
 
 use super::{Judged, OwnFiles, Refusal, Together};
 use crate::image::OwnKind;
 use crate::process::untied::uses_home_network;
-use crate::proto::uapi::{NewName, Reason};
+use crate::proto::uapi::{ConnectionEnds, Reason};
 use crate::sys::fs::file::Held;
 use crate::sys::net::ends::{Connection, Connections, Ends, Stage};
 use crate::sys::net::network::{Inet, Network};
@@ -21,8 +21,17 @@ impl Together<'_> {
         self.target.for_good && self.processes.first().is_some_and(uses_ours)
     }
 
+    /// Whether this is a connection to another machine that goes along.
+    fn keeps_outside(&self, ends: Ends, stage: Stage) -> bool {
+        let is_connection = matches!(stage, Stage::Connecting | Stage::Connected | Stage::Ending);
+        self.target.is_same_machine && is_connection && ends.begin_here() && ends.lead_out()
+    }
+
     /// The names of a socket at the target, if it has any. A forecast expects that ssid finds some for TCP.
     fn there(&self, ends: Ends, stage: Stage) -> Option<Ends> {
+        if self.keeps_outside(ends, stage) {
+            return Some(ends);
+        }
         let may_change =
             stage == Stage::Listening || stage != Stage::Datagrams && ends.peer_port != 0;
         let expected = (may_change && !self.stand_still).then_some(ends);
@@ -124,7 +133,7 @@ impl OwnFiles {
         }
         let mut moving = Connections::new();
         for (ends, stage) in all.connected.iter() {
-            if all.is_inside(ends, *stage) {
+            if together.keeps_outside(*ends, *stage) || all.is_inside(ends, *stage) {
                 ends.add_to(&mut moving)?;
             }
         }
@@ -137,7 +146,25 @@ impl OwnFiles {
         };
         self.open
             .retain(|o| o.kind != OwnKind::Inet || Inet::of(&o.file).is_ok_and(moves));
+        if together.target.is_same_machine {
+            // They may stand still for minutes, and a client would send into a connection that the image lacks. It tries again.
+            for (_, ends) in all.bound.iter().filter(|b| b.0 == Stage::Listening) {
+                moving.try_create_and_insert(ends.as_listener(), (), GFP_KERNEL)?;
+            }
+        }
         Ok(Some(moving))
+    }
+
+    /// The connections to other machines that go along.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn outside(&self) -> Result<KVVec<ConnectionEnds>> {
+        let mut all = KVVec::new();
+        for ends in self.ports.iter().flat_map(|ports| ports.outside()) {
+            all.push(ends.into(), GFP_KERNEL)?;
+        }
+        Ok(all)
     }
 
     /// Stops those connections.
@@ -145,7 +172,7 @@ impl OwnFiles {
     pub(super) fn stop_ports(
         &mut self,
         moving: Option<Connections>,
-        names: &[NewName],
+        together: &Together<'_>,
     ) -> Judged<()> {
         let stopped = moving.map(|all| Ports::stop(self.inet_sockets()?, all, true));
         self.ports = stopped.transpose().map_err(|e| match e {
@@ -160,9 +187,10 @@ impl OwnFiles {
             e => e.into(),
         })?;
         if let Some(ports) = &mut self.ports {
+            ports.has_outside = together.target.is_same_machine;
             ports
                 .names
-                .extend_from_slice(names, GFP_KERNEL)
+                .extend_from_slice(together.names, GFP_KERNEL)
                 .map_err(Error::from)?;
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 //! TCP and UDP sockets of the node's own network, by their addresses and ports.
 
-use crate::proto::uapi::NewName;
+use crate::proto::uapi::{ConnectionEnds, NewName};
 use crate::sys::c;
 use crate::sys::prelude::*;
 use core::mem::{offset_of, transmute};
@@ -99,26 +99,29 @@ impl Ends {
         }
     }
 
-    /// Those of the sender, if the packet is one of TCP without extension headers.
+    /// Those of the sender, if the packet is one of TCP without extension headers, and whether it begins a connection.
     ///
     /// # Safety
     /// It is a valid packet of that version of IP.
-    pub(super) unsafe fn of_packet(packet: *mut c::sk_buff, is_six: bool) -> Option<Self> {
+    pub(super) unsafe fn of_packet(packet: *mut c::sk_buff, is_six: bool) -> Option<(Self, bool)> {
+        const SYN: u16 = 0x02;
+        const ACK: u16 = 0x10;
         // SAFETY: The caller guarantees this. The kernel checks the range, and the buffer has this length.
         let copy = |at: c_int, to: &mut [u8]| unsafe {
             let at = c::skb_network_offset(packet) + at;
             (c::skb_copy_bits(packet, at, to.as_mut_ptr().cast(), to.len() as c_int) == 0)
                 .then_some(())
         };
-        let (mut head, mut ports) = ([0u8; 40], [0u16; 2]);
+        let (mut head, mut tcp) = ([0u8; 40], [0u16; 7]);
         copy(0, &mut head)?;
         let (protocol, bytes, from, to) = match is_six {
             true => (head[6], 40, &head[8..], &head[24..]),
             false => (head[9], (head[0] & 15) * 4, &head[12..], &head[16..]),
         };
-        copy(bytes.into(), ports.as_mut_bytes())?;
+        copy(bytes.into(), tcp.as_mut_bytes())?;
+        let begins = u16::from_be(tcp[6]) & (SYN | ACK) == SYN;
         (u32::from(protocol) == c::IPPROTO_TCP)
-            .then(|| Self::new(is_six, (from, ports[0]), (to, ports[1])))
+            .then(|| (Self::new(is_six, (from, tcp[0]), (to, tcp[1])), begins))
     }
 
     /// The same, as the peer sees it.
@@ -131,9 +134,45 @@ impl Ends {
         }
     }
 
+    /// What stands for a listener with the own address and port among [`Connections`]. All wildcard addresses are the same there.
+    pub fn as_listener(self) -> Self {
+        let local = if is_wildcard(self.local) {
+            [0; 16]
+        } else {
+            self.local
+        };
+        Self {
+            local,
+            local_port: self.local_port,
+            ..Self::default()
+        }
+    }
+
+    /// The two that stand for the listeners which a packet with these ends may reach.
+    pub(super) fn listeners(self) -> [Self; 2] {
+        let exact = self.reversed().as_listener();
+        [
+            exact,
+            Self {
+                local: [0; 16],
+                ..exact
+            },
+        ]
+    }
+
     /// Whether this node has these addresses.
     pub fn are_here(&self) -> bool {
         is_here(self.local) && (self.peer_port == 0 || is_here(self.peer))
+    }
+
+    /// Whether this node has the own address.
+    pub fn begin_here(&self) -> bool {
+        is_here(self.local)
+    }
+
+    /// Whether there is a peer, at an address that this node does not have.
+    pub fn lead_out(&self) -> bool {
+        self.peer_port != 0 && self.peer != self.local && !is_here(self.peer)
     }
 
     /// The same on another node. Each address must be among the `names`, or be one that every node has.
@@ -189,6 +228,28 @@ impl Ends {
         all.try_create_and_insert(self, (), GFP_KERNEL)?;
         all.try_create_and_insert(self.reversed(), (), GFP_KERNEL)?;
         Ok(())
+    }
+}
+
+impl From<&ConnectionEnds> for Ends {
+    fn from(one: &ConnectionEnds) -> Self {
+        Self {
+            local_port: one.local_port,
+            peer_port: one.peer_port,
+            local: one.local,
+            peer: one.peer,
+        }
+    }
+}
+
+impl From<&Ends> for ConnectionEnds {
+    fn from(one: &Ends) -> Self {
+        Self {
+            local: one.local,
+            peer: one.peer,
+            local_port: one.local_port,
+            peer_port: one.peer_port,
+        }
     }
 }
 
@@ -260,6 +321,11 @@ impl Connection {
         states >> state & 1 != 0
     }
 
+    /// Whether only its name is left, for packets that come late.
+    pub fn is_over(&self) -> bool {
+        self.is_in(c::TCPF_TIME_WAIT)
+    }
+
     /// Whether its peer has sent all.
     pub fn is_ending(&self) -> bool {
         self.is_in(c::SSI_GOT_FIN)
@@ -278,7 +344,7 @@ impl Connection {
     }
 
     /// Has it ask its peer for an acknowledgement, if it is established.
-    pub(super) fn resume(&self) {
+    pub fn resume(&self) {
         let (sk, mut off) = (self.0.as_ptr(), c::TCP_REPAIR_OFF);
         if !self.is_in(c::TCPF_ESTABLISHED) {
             return;

@@ -16,12 +16,16 @@ const LOOK_MS: u32 = 2;
 const BATCH: usize = 32;
 /// Closed connections that still send, at most.
 const MAX_ORPHANS: usize = 8192;
-const HOOKS: [(u32, u32); 4] = [
+const HOOKS: [(u32, u32); 6] = [
     (c::NFPROTO_IPV4, c::NF_INET_LOCAL_IN),
     (c::NFPROTO_IPV6, c::NF_INET_LOCAL_IN),
     (c::NFPROTO_IPV4, c::NF_INET_LOCAL_OUT),
     (c::NFPROTO_IPV6, c::NF_INET_LOCAL_OUT),
+    (c::NFPROTO_IPV4, c::NF_INET_PRE_ROUTING),
+    (c::NFPROTO_IPV6, c::NF_INET_PRE_ROUTING),
 ];
+/// A gate for single connections comes after the assembly of fragments, but before conntrack and firewalls, which could answer.
+const EARLY: c_int = -350;
 
 impl Network {
     /// Puts connections in these states into the empty places `to`, from the bucket `at` on. Returns whether they fill them.
@@ -84,14 +88,14 @@ impl Network {
 
 /// Which packets a gate drops.
 struct Rule {
-    /// Those of these connections. Otherwise all, also those on the loopback interface.
+    /// Those of these connections, and new connections to the [listeners](Ends::as_listener) among them. Otherwise all, also those on the loopback interface.
     only: Option<Connections>,
     /// Until this is set, a gate for all keeps out only new connections.
     is_shut: Atomic<bool>,
 }
 
 /// While this exists, IP packets of a namespace are dropped.
-pub(super) struct Gate {
+pub struct Gate {
     network: Network,
     rule: KBox<Rule>,
     /// Those that are registered. They point to `rule`, and never move.
@@ -113,8 +117,15 @@ unsafe extern "C" fn filter(
         let rule = &*rule.cast::<Rule>();
         let hook = (u32::from((*state).pf), u32::from((*state).hook));
         match &rule.only {
-            Some(only) => Ends::of_packet(packet, hook.0 == c::NFPROTO_IPV6)
-                .is_some_and(|ends| only.get(&ends).is_some()),
+            Some(only) => {
+                Ends::of_packet(packet, hook.0 == c::NFPROTO_IPV6).is_some_and(|(ends, begins)| {
+                    let has = |ends: &Ends| only.get(ends).is_some();
+                    has(&ends)
+                        || begins
+                            && hook.1 == c::NF_INET_LOCAL_IN
+                            && ends.listeners().iter().any(has)
+                })
+            }
             None => {
                 rule.is_shut.load(Relaxed) || hook == HOOKS[0] && c::ssi_begins_connection(packet)
             }
@@ -134,25 +145,45 @@ fn finish_packets() {
 }
 
 impl Gate {
+    /// Stops some connections in the node's own network.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn of_node(only: Connections) -> Result<Self> {
+        Self::close(Network::of_node(), Some(only))
+    }
+
+    /// The single connections that it stops, in both directions.
+    pub fn connections(&self) -> impl Iterator<Item = &Ends> {
+        self.rule.only.iter().flat_map(Connections::keys)
+    }
+
+    /// Whether a connection is one of those.
+    pub fn has(&self, ends: &Ends) -> bool {
+        self.rule.only.iter().any(|only| only.get(ends).is_some())
+    }
+
     /// Stops all traffic, or `only` some connections. Peers send again what is dropped meanwhile.
     #[inline(never)]
     pub(super) fn close(network: Network, only: Option<Connections>) -> Result<Self> {
         let is_shut = Atomic::new(false);
+        let (count, priority) = if only.is_some() { (6, EARLY) } else { (4, 0) };
         let rule = KBox::new(Rule { only, is_shut }, GFP_KERNEL)?;
         let mut hooks = KVec::with_capacity(HOOKS.len(), GFP_KERNEL)?;
-        for (family, hooknum) in HOOKS {
+        for (family, hooknum) in HOOKS.into_iter().take(count) {
             let hook = c::nf_hook_ops {
                 hook: Some(filter),
                 priv_: core::ptr::from_ref::<Rule>(&rule).cast_mut().cast(),
                 pf: family as u8,
                 hooknum,
+                priority,
                 ..Default::default()
             };
             hooks.push(hook, GFP_KERNEL)?;
         }
         // SAFETY: The namespace, the hooks and their rule stay until the hooks are removed and no longer run.
         let added =
-            unsafe { c::nf_register_net_hooks(network.raw(), hooks.as_ptr(), HOOKS.len() as u32) };
+            unsafe { c::nf_register_net_hooks(network.raw(), hooks.as_ptr(), count as u32) };
         finish_packets();
         to_result(added)?;
         let gate = Self {
@@ -173,7 +204,11 @@ impl Drop for Gate {
     fn drop(&mut self) {
         // SAFETY: They are registered in this namespace.
         unsafe {
-            c::nf_unregister_net_hooks(self.network.raw(), self.hooks.as_ptr(), HOOKS.len() as u32)
+            c::nf_unregister_net_hooks(
+                self.network.raw(),
+                self.hooks.as_ptr(),
+                self.hooks.len() as u32,
+            )
         };
         finish_packets();
     }

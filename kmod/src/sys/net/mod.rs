@@ -4,7 +4,7 @@
 
 pub mod ends;
 pub mod filter;
-mod gate;
+pub mod gate;
 pub mod genl;
 mod inet;
 pub mod listener;

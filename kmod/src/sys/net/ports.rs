@@ -58,6 +58,24 @@ impl Saved {
         self.0.queued
     }
 
+    /// Appends the state of the same socket after its peer has reset the connection. It has no names and no data.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn write_reset(mut self, to: &mut KVVec<u8>) -> Result {
+        let s = &mut self.0;
+        (s.state, s.error) = (c::TCP_CLOSE, c::ECONNRESET);
+        // With `is_done`, which a FIN sets, a read would return the end of the data instead of the error.
+        (s.shutdown, s.is_done) = (c::SHUTDOWN_MASK, 0);
+        (s.receive_bytes, s.send_bytes) = (0, 0);
+        (s.local_port, s.peer_port) = (0, 0);
+        (s.local, s.peer) = Default::default();
+        s.locks &= !(c::SOCK_BINDADDR_LOCK | c::SOCK_BINDPORT_LOCK);
+        // SAFETY: It consists of numbers, without gaps.
+        let bytes: [u8; size_of::<c::ssi_inet>()] = unsafe { core::mem::transmute(self.0) };
+        Ok(to.extend_from_slice(&bytes, GFP_KERNEL)?)
+    }
+
     /// Checks that the caller may bind its port. With `alone`, also that no socket has it, not even one that would share it.
     ///
     /// # Errors
@@ -111,6 +129,8 @@ pub struct Ports {
     pub are_here: bool,
     /// The names with which they are saved.
     pub names: KVVec<NewName>,
+    /// Whether connections to other machines are among them. These keep their names.
+    pub has_outside: bool,
 }
 
 impl Ports {
@@ -126,16 +146,16 @@ impl Ports {
             return Err(EINVAL);
         }
         let mut connections = KVVec::new();
-        for ends in stopped.keys() {
+        for ends in stopped.keys().filter(|ends| ends.peer_port != 0) {
             connections.push(*ends, GFP_KERNEL)?;
         }
-        let gate = (!connections.is_empty()).then(|| Gate::close(network, Some(stopped)));
+        let gate = (!stopped.is_empty()).then(|| Gate::close(network, Some(stopped)));
         let gate = gate.transpose()?;
         for one in connections.iter().copied().filter_map(Connection::find) {
             match are_here {
                 true if one.is_request() => return Err(EBUSY),
                 true => {}
-                false if one.is_in(c::TCPF_TIME_WAIT) => one.abort(),
+                false if one.is_over() => one.abort(),
                 false => return Err(EADDRINUSE),
             }
         }
@@ -147,6 +167,7 @@ impl Ports {
                 gate,
                 are_here,
                 names: KVVec::new(),
+                has_outside: false,
             },
             GFP_KERNEL,
         )?)
@@ -157,6 +178,12 @@ impl Ports {
             .iter()
             .copied()
             .filter_map(Connection::find)
+    }
+
+    /// The connections to other machines.
+    pub fn outside(&self) -> impl Iterator<Item = &Ends> {
+        let all = self.connections.iter();
+        all.filter(|ends| self.has_outside && ends.begin_here() && ends.lead_out())
     }
 
     /// The states of the sockets, and of those connections that have no file, in at most `max` bytes.
@@ -176,7 +203,8 @@ impl Ports {
             let mut rest = &*states;
             let one = Saved::take(&mut rest)?;
             let bytes = states.len() - rest.len();
-            let ends = one.ends().renamed(one.stage(), &self.names);
+            let kept = Some(one.ends()).filter(|ends| self.has_outside && ends.lead_out());
+            let ends = kept.or_else(|| one.ends().renamed(one.stage(), &self.names));
             ends.ok_or(EOPNOTSUPP)?
                 .store(states, one.0.family == c::PF_INET6);
             states = &mut states[bytes..];

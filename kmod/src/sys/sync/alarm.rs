@@ -23,6 +23,8 @@ numbered! {
         Probes = 3,
         /// It is time to ask for the detached processes of which there are pidfds.
         Pidfds = 4,
+        /// The gate for the connections of parked programs has been shut for long enough.
+        Gate = 5,
     }
 }
 

@@ -9,7 +9,9 @@ use crate::files::forward::caller::acting_for;
 use crate::files::forward::entry::Entry;
 use crate::files::forward::request::{OP_BYTES, REPLY_BYTES};
 use crate::linux::{MSG_ERRQUEUE, MSG_PEEK};
-use crate::proto::file::{flag, socket_call, Attr, Op, Parts, SocketCall, SocketOp, MAX_CONTROL_BYTES};
+use crate::proto::file::{
+    flag, socket_call, Attr, Op, Parts, SocketCall, SocketOp, MAX_CONTROL_BYTES,
+};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
 use crate::sys::errno::{ENOTSOCK, ESTALE};

@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The TCP connections of parked programs to other machines wait behind the module's gate, and go on once.
+//!
+//! A second start would send other data under the same sequence numbers and nonces. So the right to go on is a file beside the
+//! image, which no export or copy contains, and which counts only while the image is parked. Without it, the module gives the
+//! program a connection that was reset. Everything here blocks.
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use ssi::proto::uapi::{ConnectionEnds, MAX_GATED};
+use unum_api::subordinate::charged;
+
+use super::Images;
+use super::error::{Result, unavailable};
+use super::store::{CONNECTIONS, Claim, LOST_CONNECTIONS, Store};
+use crate::base::clock::now_ms;
+use crate::base::command;
+use crate::base::config::Config;
+use crate::membership::local_state::Machine;
+use crate::module::gate;
+use crate::transport::messages::checkpoint::{Head, Purpose};
+
+/// The format of the file.
+const FORMAT: u32 = 1;
+/// How long after the park a connection can go on. A peer that has sent something gives up much earlier.
+const WAITS_FOR_MS: u64 = 3_600_000;
+/// The most connections of one user. The module's gate has room for those of eight.
+const MAX_OF_USER: usize = MAX_GATED / 8;
+/// How long after the start of this daemon a resume waits for the addresses and routes of its connections.
+const NETWORK_IN_MS: u64 = 45_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct Connection {
+    local: SocketAddr,
+    peer: SocketAddr,
+}
+
+impl Connection {
+    fn of(ends: &ConnectionEnds) -> Self {
+        let name = |ip, port| SocketAddr::new(Ipv6Addr::from(ip).to_canonical(), port);
+        Self {
+            local: name(ends.local, ends.local_port),
+            peer: name(ends.peer, ends.peer_port),
+        }
+    }
+
+    fn ends(&self) -> ConnectionEnds {
+        let octets = |name: SocketAddr| match name.ip() {
+            IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
+            IpAddr::V6(ip) => ip.octets(),
+        };
+        ConnectionEnds {
+            local: octets(self.local),
+            peer: octets(self.peer),
+            local_port: self.local.port(),
+            peer_port: self.peer.port(),
+        }
+    }
+
+    /// Whether this machine has the local address, and a route to the peer. Sends nothing.
+    fn has_route(&self) -> bool {
+        UdpSocket::bind((self.local.ip(), 0)).is_ok_and(|socket| socket.connect(self.peer).is_ok())
+    }
+}
+
+fn ends_of(connections: &[Connection]) -> Vec<ConnectionEnds> {
+    connections.iter().map(Connection::ends).collect()
+}
+
+/// The file beside an image.
+#[derive(Debug, Serialize, Deserialize)]
+struct Waiting {
+    format: u32,
+    /// A clone of the disk must not continue them.
+    machine: Machine,
+    parked_ms: u64,
+    connections: Vec<Connection>,
+}
+
+impl Waiting {
+    fn read(store: &Store, id: &str) -> Option<Self> {
+        Self::parse(&store.read(&format!("{id}/{CONNECTIONS}")).ok()?)
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let parsed = serde_json::from_slice::<Self>(bytes).ok();
+        parsed.filter(|waiting| waiting.format == FORMAT)
+    }
+
+    /// Shuts the gate for the rest of their time, if they may still go on. Returns whether it is shut.
+    fn shut_gate(&self) -> bool {
+        let left_ms = WAITS_FOR_MS.saturating_sub(now_ms().saturating_sub(self.parked_ms));
+        left_ms > 0
+            && !self.machine.differs(&Machine::this())
+            && gate::shut(&ends_of(&self.connections), Duration::from_millis(left_ms))
+                .inspect_err(|e| tracing::warn!("connections cannot wait: {e}"))
+                .is_ok()
+    }
+}
+
+fn is_parked(store: &Store, id: &str) -> bool {
+    let head = store.head(id);
+    head.is_some_and(|head| head.purpose() == Purpose::Parked)
+}
+
+/// Lets the packets of an image's connections pass. They never wait again.
+pub(super) fn open_gate(store: &Store, id: &str) {
+    let Some(waiting) = Waiting::read(store, id) else {
+        return;
+    };
+    let [old, new] =
+        [CONNECTIONS, LOST_CONNECTIONS].map(|name| store.settings.directory.join(id).join(name));
+    let _ = std::fs::rename(&old, new).or_else(|_| std::fs::remove_file(&old));
+    if let Err(e) = gate::open(&ends_of(&waiting.connections)) {
+        tracing::warn!(id, "the gate opens only when its time is over: {e}");
+    }
+}
+
+/// Shuts the gate for the connections of parked programs, and opens it for those of all other images.
+pub(super) fn set_gate(store: &Store) {
+    for id in store.names("") {
+        let Some(waiting) = Waiting::read(store, &id) else {
+            continue;
+        };
+        if !is_parked(store, &id) || !waiting.shut_gate() {
+            open_gate(store, &id);
+        }
+    }
+}
+
+/// Shuts the gate early in a boot, before the network starts. It changes no file.
+pub fn shut_gate_at_boot(config: &Config) {
+    let store = Store::open(config.checkpoints.clone());
+    let parked = store.heads().into_iter();
+    let parked = parked.filter(|head| is_parked(&store, &head.id));
+    let all = Vec::from_iter(parked.filter_map(|head| Waiting::read(&store, &head.id)));
+    if !all.is_empty() {
+        drop(command::output(["60", "modprobe", "ssi"]));
+    }
+    for waiting in all {
+        waiting.shut_gate();
+    }
+}
+
+/// Has the connections of a frozen program wait for its resume.
+pub(super) fn hold(claim: &Claim, uid: u32, ends: &[ConnectionEnds]) -> Result<()> {
+    let heads = claim.store.heads();
+    let own = heads
+        .iter()
+        .filter(|head| charged(head.uid) == charged(uid));
+    let own = own.filter_map(|head| Waiting::read(&claim.store, &head.id));
+    if own.map(|one| one.connections.len()).sum::<usize>() + ends.len() > MAX_OF_USER {
+        return Err(unavailable(format!("its user has more than {MAX_OF_USER}")));
+    }
+    let waiting = Waiting {
+        format: FORMAT,
+        machine: Machine::this(),
+        parked_ms: now_ms(),
+        connections: ends.iter().map(Connection::of).collect(),
+    };
+    let text = serde_json::to_vec(&waiting).map_err(std::io::Error::other)?;
+    claim.write(CONNECTIONS, &text)?;
+    waiting
+        .shut_gate()
+        .then_some(())
+        .ok_or_else(|| unavailable("the gate cannot be shut"))
+}
+
+impl Images {
+    /// Leaves the gate shut for those connections of an image that can go on now. Returns whether there may be some, and adds
+    /// notes about the others.
+    pub(super) fn await_network(
+        &self,
+        claim: &Claim,
+        head: &Head,
+        notes: &mut Vec<String>,
+    ) -> bool {
+        let is_own = head.purpose() == Purpose::Parked && is_parked(&self.store, &claim.id);
+        let Some(waiting) = Waiting::read(&self.store, &claim.id).filter(|_| is_own) else {
+            let has_lost = is_own && claim.path(LOST_CONNECTIONS).exists();
+            notes.extend(
+                has_lost.then(|| "it has lost its connections to other machines".to_owned()),
+            );
+            return false;
+        };
+        let is_shut = waiting.shut_gate();
+        let mut lost = waiting.connections;
+        loop {
+            lost.retain(|one| !is_shut || !one.has_route());
+            if !is_shut || lost.is_empty() || now_ms().abs_diff(self.started_ms) > NETWORK_IN_MS {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        let Some(first) = lost.first() else {
+            return is_shut;
+        };
+        let why = match is_shut {
+            true => format!("there is no route from {}", first.local.ip()),
+            false => "it was parked for too long, or on another machine".to_owned(),
+        };
+        let more = if lost.len() > 1 { " and more" } else { "" };
+        notes.push(format!(
+            "it has lost its connection to {}{more}, because {why}",
+            first.peer
+        ));
+        gate::open(&ends_of(&lost)).is_ok() && is_shut
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RECORDED: &str = include_str!("recorded/connections-1.json");
+
+    #[test]
+    fn connections_of_format_1_are_read_and_later_ones_are_reset() {
+        let waiting = Waiting::parse(RECORDED.as_bytes()).unwrap();
+        assert_eq!(serde_json::to_string(&waiting).unwrap(), RECORDED.trim());
+        for one in waiting.connections {
+            assert_eq!(Connection::of(&one.ends()), one);
+        }
+        assert!(Waiting::parse(RECORDED.replacen(":1,", ":2,", 1).as_bytes()).is_none());
+    }
+}

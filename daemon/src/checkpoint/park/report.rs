@@ -1,0 +1,258 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Keeps what the drains and parks before a reboot have reported, so that users and administrators can read it afterwards.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use unum_api::failure::{Failure, bounded};
+use unum_api::reboot::{BootFate, BootItem, LastBootReply};
+
+use crate::base::clock::now_ms;
+use crate::base::user::User;
+use crate::checkpoint::{Images, lock};
+use crate::placement::reports::ToCaller;
+use crate::process::proc;
+use crate::this_node::blocking;
+use crate::transport::messages::Progress;
+use crate::transport::messages::checkpoint::{Head, Purpose};
+
+/// The file in the store, and its format.
+const FILE: &str = "last-reboot";
+const FORMAT: u32 = 1;
+/// The most items of one user with one fate, and the most of all.
+const MAX_ITEMS: (usize, usize) = (256, 16_384);
+
+/// Held while the file is changed.
+static CHANGING: Mutex<()> = Mutex::new(());
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Report {
+    format: u32,
+    /// The boot at whose end it was made, and the time of that.
+    boot: String,
+    stopped_ms: u64,
+    /// A parked program counts as resumed here.
+    items: Vec<BootItem>,
+    /// The lost processes that a drain has ended, and that so have not finished by themselves.
+    ended: BTreeSet<u32>,
+    /// The users who have seen it at a login.
+    told: BTreeSet<u32>,
+}
+
+impl Report {
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let parsed = serde_json::from_slice::<Self>(bytes).ok();
+        parsed.filter(|report| report.format == FORMAT)
+    }
+
+    /// Adds items. Those about programs replace the earlier ones about the same.
+    fn add(&mut self, new: Vec<BootItem>) {
+        let is_program = |item: &&BootItem| item.fate != BootFate::Warning;
+        let again = BTreeSet::from_iter(new.iter().filter(is_program).map(|item| item.pid));
+        self.items
+            .retain(|item| !is_program(&item) || !again.contains(&item.pid));
+        self.items.extend(new);
+        let (mut seen, mut counts) = (BTreeSet::new(), BTreeMap::new());
+        self.items.retain(|item| {
+            let count = counts.entry((item.uid, item.fate)).or_insert(0);
+            *count += 1;
+            *count <= MAX_ITEMS.0 && seen.insert(item.clone())
+        });
+        self.items.truncate(MAX_ITEMS.1);
+    }
+}
+
+fn item_of(report: &Progress) -> Option<BootItem> {
+    let Some(program) = &report.program else {
+        return (!report.warning.is_empty()).then(|| BootItem {
+            uid: report.uid,
+            pid: report.ends,
+            fate: report.ends.map_or(BootFate::Warning, |_| BootFate::Lost),
+            text: bounded(report.warning.clone()),
+        });
+    };
+    let (fate, text) = match program.to {
+        0 => (BootFate::Lost, format!("{}: {}", program.comm, program.why)),
+        _ if program.is_parked => (BootFate::Resumed, program.comm.clone()),
+        _ => (BootFate::Moved, program.comm.clone()),
+    };
+    Some(BootItem {
+        uid: Some(program.uid),
+        pid: Some(program.pid),
+        fate,
+        text: bounded(text),
+    })
+}
+
+fn waiting(head: &Head) -> BootItem {
+    let text = match head.trouble.as_str() {
+        "" => format!("{}: it is being resumed", head.comm),
+        why => format!("{}: {why}; then run `ssictl resume {}`", head.comm, head.id),
+    };
+    BootItem {
+        uid: Some(head.uid),
+        pid: Some(head.pid),
+        fate: BootFate::Waits,
+        text,
+    }
+}
+
+impl Images {
+    fn report(&self) -> Report {
+        let bytes = self.store.read(FILE).unwrap_or_default();
+        Report::parse(&bytes).unwrap_or_default()
+    }
+
+    fn save_report(&self, report: &Report) {
+        let saved = serde_json::to_vec(report).map(|bytes| self.store.write(FILE, &bytes));
+        if let Ok(Err(e)) = saved {
+            tracing::warn!("the report about the reboot is not saved: {e}");
+        }
+    }
+
+    fn parked(&self) -> Vec<Arc<Head>> {
+        let mut all = self.store.heads();
+        all.retain(|head| head.purpose() == Purpose::Parked);
+        all
+    }
+
+    /// Does a drain or park before a reboot. Its reports are passed on, and kept.
+    pub(crate) async fn keeping_reports<F: Future<Output = Result<(), Failure>>>(
+        self: &Arc<Self>,
+        to: &ToCaller,
+        work: impl FnOnce(ToCaller) -> F,
+    ) -> Result<(), Failure> {
+        let (sender, mut reports): (ToCaller, _) = mpsc::channel(1);
+        let pass_on = async {
+            let mut items = Vec::new();
+            while let Some(report) = reports.recv().await {
+                items.extend(report.as_ref().ok().and_then(item_of));
+                let is_transfer = report.as_ref().is_ok_and(|r| r.transfer.is_some());
+                match is_transfer {
+                    true => drop(to.try_send(report)),
+                    false => drop(to.send(report).await),
+                }
+            }
+            items
+        };
+        let (done, items) = tokio::join!(work(sender), pass_on);
+        let this = Arc::clone(self);
+        drop(blocking(move || this.note_before_reboot(items)).await);
+        done
+    }
+
+    /// Blocks.
+    fn note_before_reboot(&self, items: Vec<BootItem>) {
+        let _changing = lock(&CHANGING);
+        let mut report = self.report();
+        if report.boot.is_empty() && items.is_empty() {
+            return;
+        }
+        // An earlier park of this boot may have been undone.
+        let parked = self.parked();
+        let parked = BTreeSet::from_iter(parked.iter().flat_map(|head| head.ids.iter().copied()));
+        report.items.retain(|item| match item.fate {
+            _ if report.boot != self.boot => false,
+            BootFate::Resumed => item.pid.is_some_and(|pid| parked.contains(&pid)),
+            BootFate::Lost => item
+                .pid
+                .is_some_and(|pid| proc::is_alive(pid) || report.ended.contains(&pid)),
+            _ => true,
+        });
+        let programs = report.items.iter().filter(|item| item.pid.is_some());
+        let users = BTreeSet::from_iter(programs.flat_map(|item| [item.uid, None]));
+        report.items.retain(|item| users.contains(&item.uid));
+        let lost = items.iter().filter(|item| item.fate == BootFate::Lost);
+        let ended = lost.filter_map(|item| item.pid.filter(|pid| !proc::is_alive(*pid)));
+        if report.boot != self.boot {
+            report.ended.clear();
+        }
+        report.ended.extend(ended);
+        report.add(items);
+        self.save_report(&Report {
+            format: FORMAT,
+            boot: self.boot.clone(),
+            stopped_ms: now_ms(),
+            told: BTreeSet::new(),
+            ..report
+        });
+    }
+
+    /// Adds the notes of a resume after the boot. Blocks.
+    pub(super) fn note_resumed(&self, heads: &[Head]) {
+        for head in heads.iter().filter(|head| !head.notes.is_empty()) {
+            let _changing = lock(&CHANGING);
+            let mut report = self.report();
+            let warning = |note| BootItem {
+                uid: Some(head.uid),
+                pid: None,
+                fate: BootFate::Warning,
+                text: bounded(format!("{} {}: {note}", head.pid, head.comm)),
+            };
+            report.add(head.notes.iter().map(warning).collect());
+            report.told.remove(&head.uid);
+            self.save_report(&report);
+        }
+    }
+
+    /// What the last reboot has done to the programs that a user may see. `only_news` is for a login: it gets his own programs that
+    /// wait, and once what he has lost. Blocks.
+    pub(crate) fn last_boot(&self, user: User, only_news: bool) -> LastBootReply {
+        let _changing = lock(&CHANGING);
+        let mut report = Some(self.report())
+            .filter(|report| report.boot != self.boot)
+            .unwrap_or_default();
+        let may_see = |uid| uid == Some(user.uid) || user.is_admin && !only_news;
+        let mut parked = self.parked();
+        parked.retain(|head| head.boot != self.boot && may_see(Some(head.uid)));
+        let waits = |pid| {
+            parked
+                .iter()
+                .any(|head| head.ids.binary_search(&pid).is_ok())
+        };
+        let is_shown = |item: &&BootItem| match item.fate {
+            _ if !may_see(item.uid) => false,
+            BootFate::Resumed => !only_news && !item.pid.is_some_and(waits),
+            BootFate::Moved => !only_news,
+            _ => !only_news || !report.told.contains(&user.uid),
+        };
+        let mut items = Vec::from_iter(report.items.iter().filter(is_shown).cloned());
+        if only_news && !items.is_empty() {
+            report.told.insert(user.uid);
+            self.save_report(&report);
+        }
+        items.extend(parked.iter().map(|head| waiting(head)));
+        LastBootReply {
+            stopped_ms: Some(report.stopped_ms).filter(|ms| *ms != 0),
+            items,
+            kernel: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RECORDED: &str = include_str!("../recorded/last-reboot-1.json");
+
+    #[test]
+    fn a_report_of_format_1_is_read_and_one_user_cannot_fill_it() {
+        let mut report = Report::parse(RECORDED.as_bytes()).unwrap();
+        assert_eq!(serde_json::to_string(&report).unwrap(), RECORDED.trim());
+        let lost = |uid, pid| BootItem {
+            uid: Some(uid),
+            pid: Some(pid),
+            fate: BootFate::Lost,
+            text: String::new(),
+        };
+        report.add((1..20_000).map(|pid| lost(1001, pid)).collect());
+        report.add(vec![lost(1000, 163_841)]);
+        report.items.retain(|item| item.uid == Some(1000));
+        let fates = report.items.iter().map(|item| item.fate);
+        assert!(fates.eq([BootFate::Warning, BootFate::Lost]));
+    }
+}

@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Resumes the parked programs after a boot. They begin together, and cron and the logins of users wait for that.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::{Duration, Instant};
+
+use ssi::proto::uapi::Reason;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use unum_api::failure::Failure;
+
+use super::{ALONE_FOR, REPORT_EVERY, RESUME_IN, new_turns};
+use crate::base::priority::urgent;
+use crate::base::turns::Turns;
+use crate::base::user::User;
+use crate::base::{command, user_records};
+use crate::checkpoint::connections::open_gate;
+use crate::checkpoint::{Images, on_thread};
+use crate::this_node::blocking;
+use crate::transport::messages::checkpoint::{Deed, Head, ImageRequest, Purpose};
+
+/// `ssid-resume.service` holds up cron and logins while this file exists and is written again and again.
+const RESUMING: &str = "/run/ssid/resuming";
+/// What pam_nologin shows meanwhile.
+const NOTICE: &str =
+    "The programs that were running before the reboot are being resumed. Try again in a moment.\n";
+/// The others run without a program when no page was read for so many seconds in all. Each program that is built takes some off.
+const STALLED_S: usize = 60;
+const GAINED_S: usize = 10;
+/// The pause before another attempt.
+const AGAIN: Duration = Duration::from_secs(5);
+/// Ends when systemd starts nothing but what waits for the resume. A program may need the machine's database at once.
+const AWAIT_SERVICES: &str = r#"while systemctl list-jobs | grep -v ssid-resume | grep -q "start *running"; do sleep 1; done"#;
+const SERVICES_IN_S: &str = "40";
+
+impl Images {
+    /// The images that were parked in an earlier boot, and have not been given up.
+    fn due(&self) -> Vec<Arc<Head>> {
+        let mut due = self.store.heads();
+        due.retain(|head| {
+            head.purpose() == Purpose::Parked && head.boot != self.boot && head.trouble.is_empty()
+        });
+        due
+    }
+
+    /// Has cron and logins wait if programs are due. Only the first daemon of a boot does, so one that crashes again and again
+    /// locks nobody out.
+    pub(super) fn delay_logins(&self) {
+        if !self.due().is_empty() && fs::File::create_new(RESUMING).is_ok() {
+            self.barrier.delay_logins();
+            self.renew_delay();
+        }
+    }
+
+    fn renew_delay(&self) {
+        if self.barrier.delays_logins() {
+            let _ = fs::write(RESUMING, NOTICE);
+        }
+    }
+
+    pub(in crate::checkpoint) async fn resume_after_boot(self: &Arc<Self>) {
+        self.restore_names().await;
+        let due = self.due();
+        if !due.is_empty() {
+            // logind makes no session before logins are allowed.
+            let _ = blocking(|| {
+                user_records::wait_for_mounts();
+                user_records::wait_for_start("systemd-user-sessions");
+                command::output([SERVICES_IN_S, "sh", "-c", AWAIT_SERVICES])
+            })
+            .await;
+        }
+        self.barrier.expect(due.iter().map(|head| head.id.clone()));
+        let (mut work, turns, mut of_users) =
+            (JoinSet::new(), Arc::new(new_turns()), BTreeMap::new());
+        for head in due {
+            // Each user has one place in the queue of all.
+            let own = of_users.entry(head.uid);
+            let own = own.or_insert_with(|| Arc::new(Turns::new(1, ALONE_FOR)));
+            let turns = [Arc::clone(own), Arc::clone(&turns)];
+            work.spawn(urgent(Arc::clone(self).resume(head, turns)));
+        }
+        self.follow_builds().await;
+        // The programs that were built run within moments.
+        let until = Instant::now() + AGAIN;
+        while !work.is_empty() && Instant::now() < until {
+            drop(timeout(REPORT_EVERY, work.join_next()).await);
+        }
+        let _ = fs::remove_file(RESUMING);
+        work.join_all().await;
+    }
+
+    /// Waits until the barrier is open, and opens it after [`STALLED_S`].
+    async fn follow_builds(&self) {
+        let (mut read_bytes, mut built, mut stalled_s) = (0, 0, 0_usize);
+        while let awaited @ 1.. = self.barrier.awaited() {
+            let now = (self.store.moved_bytes.load(Relaxed), self.barrier.waiting());
+            stalled_s = stalled_s.saturating_sub(now.1.saturating_sub(built) * GAINED_S);
+            stalled_s += usize::from(now.0 == read_bytes);
+            (read_bytes, built) = now;
+            if stalled_s > STALLED_S {
+                tracing::warn!(
+                    "{awaited} parked programs are not ready: the others run without them"
+                );
+                return self.barrier.expect([]);
+            }
+            self.renew_delay();
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn resume(self: Arc<Self>, head: Arc<Head>, turns: [Arc<Turns>; 2]) {
+        let mut left = RESUME_IN;
+        let failure = loop {
+            let both = [turns[0].take().await, turns[1].take().await];
+            let began = Instant::now();
+            self.barrier.begin(&head.id, both);
+            let mut ask = ImageRequest {
+                deed: Deed::Restart.into(),
+                id: head.id.clone(),
+                ..ImageRequest::default()
+            };
+            ask.about.pid = head.pid;
+            let resumed = self.ask(self.here.own, User::ROOT, ask).await;
+            let lacks_quorum =
+                matches!(&resumed, Err(Failure::Refused(r)) if r.reason == Reason::NoMajority);
+            self.barrier.end(&head.id, lacks_quorum);
+            let failure = match resumed {
+                Ok(answer) => {
+                    let this = Arc::clone(&self);
+                    let note = move || {
+                        this.note_resumed(&answer.heads);
+                        this.store.relieve_disk();
+                    };
+                    return drop(blocking(note).await);
+                }
+                Err(failure) => failure,
+            };
+            let now = self.store.head(&head.id);
+            if now.is_none_or(|head| head.purpose() != Purpose::Parked)
+                || self.is_shutting_down.load(SeqCst)
+            {
+                return;
+            }
+            // The time of other programs does not count.
+            left = left.saturating_sub(began.elapsed() + AGAIN);
+            if !lacks_quorum && (left.is_zero() || failure.declined_as() == Some("image-damaged")) {
+                break failure;
+            }
+            sleep(AGAIN).await;
+        };
+        tracing::error!(
+            "{} {} is not resumed: {failure}; then run `ssictl resume {}`",
+            head.pid,
+            head.comm.escape_debug(),
+            head.id
+        );
+        let give_up = move || {
+            let claim = self.store.claim(&head.id, head.uid, false)?;
+            open_gate(&self.store, &head.id);
+            claim.amend(|head| head.trouble = failure.to_string())
+        };
+        drop(on_thread(give_up).await);
+    }
+}

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The job to which a process belongs: the scripts that wait for it, and would go on with their next steps if it were ended.
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::idle_login::SHELLS;
+use super::proc;
+use super::stat::Stat;
+
+/// Programs that start their command in a session of its own, and wait for it.
+const WRAPPERS: [&str; 5] = ["sudo", "su", "runuser", "script", "setsid"];
+/// How many generations a job may have.
+const MAX_DEPTH: usize = 256;
+
+/// Whether `parent` is a shell with job control, and has started `child` as a job. Unlike a script, it ignores Ctrl-Z.
+fn controls(parent: &Stat, child: &Stat) -> bool {
+    SHELLS.contains(&parent.comm.as_str())
+        && parent.terminal != 0
+        && parent.group != child.group
+        && parent.ignores_suspend
+}
+
+/// The first process of the job of `pid`, or `root` at the most. Its parent is an interactive shell, or a server such as tmux.
+pub fn first_of(mut pid: u32, root: u32) -> u32 {
+    for _ in 0..MAX_DEPTH {
+        let child = Stat::of(pid).filter(|_| pid != root);
+        let Some((parent, child)) = child.and_then(|one| Some((Stat::of(one.parent)?, one))) else {
+            break;
+        };
+        let is_server =
+            parent.session != child.session && !WRAPPERS.contains(&parent.comm.as_str());
+        if is_server || controls(&parent, &child) {
+            break;
+        }
+        pid = child.parent;
+    }
+    pid
+}
+
+/// Keeps all that waits for `pid` from going on, before that is ended. `first` is the first process of its job. The scripts above it and
+/// the other commands of the job's pipeline are killed, and the shell drops the rest of its command line, as after Ctrl-C.
+pub fn end_waiters(pid: u32, first: u32) {
+    let signal = |pid: u32, signal| _ = kill(Pid::from_raw(pid.cast_signed()), signal);
+    let Some(job) = Stat::of(first) else { return };
+    let (above, own) = (proc::ancestors(pid), proc::family(pid));
+    // Parents come before their children.
+    let mut waiters = proc::family(first);
+    waiters.retain(|one| *one != pid && above.contains(one));
+    if let Some(shell) = Stat::of(job.parent).filter(|shell| controls(shell, &job)) {
+        // Otherwise the command line is that of another job.
+        if [job.group, shell.group].contains(&shell.foreground) {
+            signal(job.parent, Signal::SIGINT);
+        }
+        let is_of_job = |one: &u32| Stat::of(*one).is_some_and(|one| one.group == job.group);
+        let others = proc::family(job.parent).into_iter().filter(is_of_job);
+        waiters.extend(others.filter(|one| !own.contains(one)));
+    }
+    // None may see the end of another.
+    for how in [Signal::SIGSTOP, Signal::SIGKILL] {
+        waiters.iter().for_each(|one| signal(*one, how));
+    }
+}
