@@ -6,6 +6,7 @@ mod crash;
 mod crowd;
 mod park;
 mod protect;
+mod reboot;
 pub(crate) mod recorded;
 mod saved;
 mod stopped;
@@ -93,6 +94,7 @@ pub fn tests() -> Vec<Test> {
         .chain(crowd::tests())
         .chain(crash::tests())
         .chain(park::tests())
+        .chain(reboot::tests())
         .chain(saved::tests())
         .chain(stopped::tests())
         .chain(protect::tests())

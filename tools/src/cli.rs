@@ -141,6 +141,8 @@ pub(crate) enum Command {
         #[arg(long)]
         force: bool,
     },
+    /// Reboot this machine, and keep its programs. It first shows what would be lost
+    Reboot(crate::machine::Reboot),
     /// Move the programs of users away from a node, so that it can be rebooted. They live on without it
     Drain(Drain),
     /// Tell whether the cluster is ready for a reboot of its nodes, and what to do if not. The exit status is 1 if it is not
@@ -212,6 +214,7 @@ impl Command {
                 start.show.output
             }
             Command::Checkpoint(a) => a.output(),
+            Command::Reboot(a) => a.output(),
             Command::Drain(a) => a.output,
             Command::Check(a) => a.output(),
             Command::Top(a) => a.output,

@@ -22,6 +22,7 @@ mod fail;
 mod import;
 mod kv;
 mod lock;
+mod machine;
 mod migrate;
 mod node;
 mod out;
@@ -144,6 +145,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Cluster(ClusterCommand::Reboot(a)) => reboot::reboot(socket, &a),
         Command::Cluster(ClusterCommand::Recover(a)) => cluster::recover(socket, &a),
         Command::Check(a) => return check::check(socket, &a),
+        Command::Reboot(a) => machine::reboot(socket, &a),
         Command::Drain(a) => drain::drain(socket, &a),
         Command::User(command) => account::user(socket, command),
         Command::Group(command) => account::group(socket, command),

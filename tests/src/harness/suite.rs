@@ -69,6 +69,8 @@ pub enum Leg {
     Single,
     /// One machine as Debian installs it.
     Server,
+    /// Two such machines, of which the second gets no Unum.
+    Pair,
     /// Four machines that are in no cluster.
     Forming,
     /// Four machines that the tests make a cluster. One of them is lost in each round.
@@ -114,6 +116,7 @@ impl Leg {
             Leg::Emulated => "emulated",
             Leg::Single => "single",
             Leg::Server => "server",
+            Leg::Pair => "pair",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
             Leg::Many => "many",
@@ -146,6 +149,7 @@ impl Leg {
             Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
             Leg::Single => (1, &["--template", "--no-form"]),
             Leg::Server => (1, &["--stock", "--mem", "2048"]),
+            Leg::Pair => (2, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Many => (
                 crate::cluster::many::size(),

@@ -67,7 +67,7 @@ pub(crate) fn reboot(cluster: &Cluster, node: Node) -> Result<()> {
 }
 
 /// Reboots a machine, with its previous kernel or the one of this release.
-pub(super) fn reboot_with(cluster: &Cluster, node: Node, release: Option<&str>) -> Result<()> {
+pub(crate) fn reboot_with(cluster: &Cluster, node: Node, release: Option<&str>) -> Result<()> {
     cluster.reboot(node, release.map(packages::series))?;
     booted(cluster, node)?;
     let runs = cluster.sh(node, "uname -r")?;
@@ -107,7 +107,7 @@ pub(super) fn until_reboot(script: &str) -> Result<&str> {
 }
 
 /// Installs the packages that are in [`FILES`]. Returns what apt has said.
-pub(super) fn install(cluster: &Cluster, node: Node) -> Result<String> {
+pub(crate) fn install(cluster: &Cluster, node: Node) -> Result<String> {
     let script = guide::fenced_script("## Install the packages", 0)?;
     let script = packages::with_archive(until_reboot(&script)?);
     let script = format!("{SECURE_BOOT}\n{script}");

@@ -1,0 +1,45 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: MIT OR Apache-2.0
+"""`serve PORT` echoes. `ADDRESS PORT` sends numbered blocks ahead, checks their echo, and prints the count or the error."""
+
+import errno
+import itertools
+import signal
+import socket
+import sys
+import threading
+import time
+
+
+def block(number):
+    return number.to_bytes(4, "big") * 4096
+
+
+def echo(link):
+    while data := link.recv(65536):
+        link.sendall(data)
+
+
+def serve(port):
+    server = socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True)
+    print("listens", flush=True)
+    while True:
+        threading.Thread(target=echo, args=(server.accept()[0],)).start()
+
+
+def talk(address, port):
+    link = socket.create_connection((address, port))
+    replies = link.makefile("rb")
+    link.sendall(block(0) + block(1) + block(2))
+    for number in itertools.count():
+        link.sendall(block(number + 3))
+        assert replies.read(len(block(0))) == block(number), "a wrong echo"
+        print(number, flush=True)
+        time.sleep(0.5)
+
+
+try:
+    serve(int(sys.argv[2])) if sys.argv[1] == "serve" else talk(sys.argv[1], int(sys.argv[2]))
+except OSError as error:
+    print(errno.errorcode[error.errno], flush=True)
+    signal.pause()

@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! A machine stops and goes on as one, and its programs keep their connections.
+
+use anyhow::Result;
+
+use crate::harness::cluster::{Cluster, N1, N2, Node};
+use crate::harness::host::eventually;
+use crate::harness::members::{boot, whole};
+use crate::harness::suite::{Leg, Test};
+use crate::harness::{packages, script};
+use crate::install::installed::setup::{FILES, TYPED, booted, install, reboot_with, set_up};
+
+const STEPS: &str = include_str!("reboot.sh");
+const PROGRAM: &str = "reboot.py";
+const TALK: &[u8] = include_bytes!("../../guest/checkpoint/reboot.py");
+
+pub(super) fn tests() -> Vec<Test> {
+    let single = |name, steps| Test::new(name, move |c| sh(c, N1, steps)).on(Leg::Single);
+    vec![
+        single("reboot-connections", "both_directions"),
+        single("reboot-once", "only_once"),
+        single("reboot-unfit", "unfit_jobs"),
+        Test::new("reboot-together", together).on(Leg::Single),
+        Test::new("reboot-many", many).on(Leg::Single),
+        Test::new("reboot-node", node),
+        Test::new("reboot-command", command).on(Leg::Pair),
+    ]
+}
+
+fn sh(cluster: &Cluster, on: Node, steps: &str) -> Result<()> {
+    script::sh(cluster, on, STEPS)?;
+    cluster.write(on, &format!("/home/user/reboot/{PROGRAM}"), 0o755, TALK)?;
+    script::sh(cluster, on, &format!("{STEPS}\n{steps}")).map(drop)
+}
+
+/// No program sees that another one is gone.
+fn together(cluster: &Cluster) -> Result<()> {
+    sh(cluster, N1, "start_watchers; park")?;
+    boot(cluster, N1)?;
+    sh(cluster, N1, "check_watchers; end_all")
+}
+
+/// Many programs wait for each other, and none of them keeps another from being stored or built.
+fn many(cluster: &Cluster) -> Result<()> {
+    sh(cluster, N1, "start_many; park")?;
+    boot(cluster, N1)?;
+    sh(cluster, N1, "check_many; end_all")
+}
+
+/// Before a reboot, a node parks the program that has a connection, and moves the one that has none.
+fn node(cluster: &Cluster) -> Result<()> {
+    let steps = r#"connect_outside
+        start four "exec python3 $TALK 192.0.2.2 7100"
+        start plain 'exec sleep infinity'
+        talks four
+        said=$(ssictl drain --self --until-boot --park)
+        grep "^$(pid four) .* is parked" <<<"$said"
+        grep "^$(pid plain) .* moved to" <<<"$said"
+        ssictl resume --parked
+        ssictl node uncordon n1 --bring-back
+        talks four
+        end_all"#;
+    sh(cluster, N1, steps)?;
+    whole(cluster, N1, &["n1", "n2", "n3"])
+}
+
+/// An installed server boots another kernel with `ssictl reboot`, while another machine goes on sending.
+fn command(cluster: &Cluster) -> Result<()> {
+    let [new, old] = packages::releases()?;
+    cluster.on_all(&cluster.nodes(), |on| booted(cluster, on))?;
+    packages::bring(cluster, N1, FILES, old)?;
+    set_up(cluster, N1)?;
+    sh(
+        cluster,
+        N2,
+        "add_address 2; outside echo serve 7100; soon says echo listens",
+    )?;
+    let start = r#"add_address 1
+        start four "exec python3 $TALK n2 7100"
+        start six "exec python3 $TALK 2001:db8::2 7100"
+        start server "exec python3 $TALK serve 7101"
+        soon says server listens; talks four six; start_watchers; add_rival; asks_first"#;
+    sh(cluster, N1, start)?;
+    sh(
+        cluster,
+        N2,
+        "outside client n1 7101; outside client6 2001:db8::1 7101; talks client client6",
+    )?;
+    let must_go_on = || {
+        sh(
+            cluster,
+            N1,
+            "check_watchers; soon says cron locked; rm $LOGS/cron.log; talks four six",
+        )?;
+        sh(cluster, N2, "talks client client6")
+    };
+
+    cluster.sh(
+        N1,
+        "setsid -f ssictl reboot --accept losses </dev/null >/var/tmp/said 2>&1",
+    )?;
+    eventually(TYPED, || {
+        let machines = String::from_utf8(cluster.command(&["status"]).output()?.stdout)?;
+        Ok((!machines.contains("n1 off")).then_some(machines))
+    })?;
+    cluster.start(N1)?;
+    booted(cluster, N1)?;
+    must_go_on()?;
+    sh(cluster, N1, "tells_afterwards")?;
+
+    packages::bring(cluster, N1, FILES, new)?;
+    install(cluster, N1)?;
+    reboot_with(cluster, N1, Some(new))?;
+    must_go_on()?;
+    sh(cluster, N1, "end_all; rm /etc/cron.d/rival")
+}

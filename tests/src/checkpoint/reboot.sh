@@ -1,0 +1,242 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+# shellcheck shell=bash disable=SC2016
+#
+# The steps of reboot.rs. Each program has its output in $LOGS/NAME.log, and its PID in $LOGS/NAME.pid.
+
+set -E
+LOGS=/home/user/reboot
+install -d -m 777 $LOGS
+TALK=$LOGS/reboot.py
+
+soon() {
+    for _ in {1..300}; do "$@" && return; sleep 1; done
+    echo "never: $*" >&2
+    tail -n 3 $LOGS/*.log >&2
+    return 1
+}
+
+# start NAME SCRIPT - starts a program of the user, as a login would leave it behind.
+start() {
+    local scope=()
+    if [ -d /run/systemd/system ]; then scope=(systemd-run -q --scope --slice=user-1000.slice); fi
+    rm -f "$LOGS/$1".{log,pid}
+    "${scope[@]}" setpriv --reuid 1000 --regid 1000 --clear-groups setsid -f \
+        sh -c "exec >>$LOGS/$1.log 2>&1; echo \$\$ >$LOGS/$1.pid; $2" </dev/null &>/dev/null
+    soon test -s "$LOGS/$1.pid"
+}
+
+# outside NAME ARGUMENT... - starts reboot.py as root, who has no programs. A single machine has a network namespace for it.
+outside() {
+    local within=()
+    if [ -e /run/netns/outside ]; then within=(ip netns exec outside); fi
+    "${within[@]}" setsid -f python3 $TALK "${@:2}" </dev/null &>"$LOGS/$1.log"
+}
+
+pid() { cat "$LOGS/$1.pid"; }
+last() { tail -n 1 "$LOGS/$1.log"; }
+says() { [[ $(last "$1") =~ ^($2)$ ]]; }
+is_beyond() { says "$1" '[0-9]+' && (($(last "$1") > $2)); }
+
+# talks NAME... - their echoes go on, beyond those that were under way.
+talks() {
+    for name; do
+        soon says "$name" '[0-9]+'
+        soon is_beyond "$name" $(($(last "$name") + 5))
+    done
+}
+
+none_is_parked() { lacks '\<parked\>' ssictl checkpoint ls 2>/dev/null; }
+
+end_all() {
+    pkill -KILL -f $TALK || true
+    pkill -KILL -u 1000 || true
+    soon remove_images
+    ip netns delete outside 2>/dev/null || true
+    rm -rf $LOGS /var/tmp/reboot.{lock,busy}
+}
+
+remove_images() {
+    ssictl checkpoint ls | awk 'NR > 1 { print $1 }' | xargs -r ssictl checkpoint rm
+    lacks '^ *[0-9]' ssictl checkpoint ls
+}
+
+connect_outside() {
+    ip netns add outside
+    ip link add inner type veth peer outer netns outside
+    ip address add 192.0.2.1/24 dev inner
+    ip address add 2001:db8::1/64 dev inner nodad
+    ip -n outside address add 192.0.2.2/24 dev outer
+    ip -n outside address add 2001:db8::2/64 dev outer nodad
+    ip link set inner up
+    ip -n outside link set outer up
+    outside echo serve 7100
+    soon says echo listens
+}
+
+# park - parks all, and fails at any warning.
+park() { lacks warning ssictl drain --park --strict; }
+
+both_directions() {
+    connect_outside
+    start four "exec python3 $TALK 192.0.2.2 7100"
+    start six "exec python3 $TALK 2001:db8::2 7100"
+    start server "exec python3 $TALK serve 7101"
+    soon says server listens
+    outside client 192.0.2.1 7101
+    outside client6 2001:db8::1 7101
+    talks four six client client6
+    for _ in 1 2; do
+        park
+        sleep 3
+        ssictl resume --parked
+        talks four six client client6
+    done
+    end_all
+}
+
+is_reset() { soon says "$1" 'ECONNRESET|EPIPE' && kill -0 "$(pid "$1")"; }
+
+only_once() {
+    connect_outside
+    start again "exec python3 $TALK 192.0.2.2 7100"
+    talks again
+    park
+    ssictl resume --parked
+    talks again
+    kill -KILL "$(pid again)"
+    soon test ! -e "/proc/$(pid again)"
+    ssictl restart "$(pid again)"
+    is_reset again
+    kill -KILL "$(pid again)"
+
+    start suspended "exec python3 $TALK 192.0.2.2 7100"
+    talks suspended
+    user ssictl suspend "$(pid suspended)" 2>&1 | grep loses
+    user ssictl resume "$(pid suspended)"
+    is_reset suspended
+    kill -KILL "$(pid suspended)"
+
+    # The peer of an image that is removed hears of that.
+    start server "exec python3 $TALK serve 7101"
+    soon says server listens
+    outside client 192.0.2.1 7101
+    talks client
+    park
+    sleep 3
+    says client '[0-9]+'
+    user ssictl checkpoint rm "$(pid server)"
+    soon says client 'ECONNRESET|EPIPE'
+
+    start homeless "exec python3 $TALK 192.0.2.2 7100"
+    start reader "exec bash -c 'cat </dev/tcp/192.0.2.2/7100; echo status \$?'"
+    soon pgrep -x cat
+    talks homeless
+    park
+    ip address delete 192.0.2.1/24 dev inner
+    ssictl resume --parked 2>&1 | grep 'lost its connection to 192.0.2.2:7100'
+    is_reset homeless
+    # A reader must not take the loss for the end of the data.
+    soon says reader 'status .'
+    says reader 'status 1'
+    end_all
+}
+
+# One watcher is larger than what it watches, so it is stored later. The other is smaller, so it is built earlier.
+start_watchers() {
+    : >/var/tmp/reboot.busy
+    chown user /var/tmp/reboot.busy
+    start job "exec flock /var/tmp/reboot.lock sleep infinity"
+    soon bash -c "! flock -n /var/tmp/reboot.lock true"
+    local large='import os, sys, time; memory = os.urandom(20 << 20); print("watches", flush=True)'
+    start watcher "exec python3 -c '$large
+while os.path.exists(\"/proc/$(pid job)\"): time.sleep(0.2); print(file=open(\"/var/tmp/reboot.busy\", \"a\"))
+print(\"the job has gone\")'"
+    start early "echo watches; while kill -0 $(pid watcher); do sleep 0.1; done; echo the watcher has gone"
+    # Its inotify file gets events after it is stored.
+    start tail "tail -f --pid=$(pid watcher) /var/tmp/reboot.busy >/dev/null; echo the watcher has gone"
+    soon says watcher watches
+}
+
+check_watchers() {
+    soon none_is_parked
+    soon kill -0 "$(pid watcher)"
+    sleep 3
+    for name in job watcher early tail; do kill -0 "$(pid $name)"; done
+    says watcher watches
+    says early watches
+    test ! -s $LOGS/tail.log
+}
+
+start_many() { for n in {1..32}; do start "many$n" 'exec sleep 5004'; done; }
+
+check_many() {
+    soon none_is_parked
+    soon bash -c '(($(pgrep -cfx "sleep 5004") == 32))'
+    lacks 'are not ready' cat /var/log/ssid.log
+}
+
+# add_address NUMBER - gives an installed machine an IPv6 address that comes back after a boot.
+add_address() {
+    local file device
+    device=$(ip -o -4 address | awk '$2 != "lo" { print $2; exit }')
+    file=$(networkctl status "$device" --json=short | python3 -c 'import json, sys; print(json.load(sys.stdin)["NetworkFile"])')
+    mkdir -p "/etc/systemd/network/${file##*/}.d"
+    printf '[Network]\nAddress=2001:db8::%s/64\n' "$1" >"/etc/systemd/network/${file##*/}.d/six.conf"
+    networkctl reload
+    soon bash -c "ip -6 address show -tentative | grep -q 2001:db8::$1/"
+}
+
+# A job of cron would take the lock of a parked one.
+add_rival() {
+    echo "@reboot user flock -n /var/tmp/reboot.lock echo second copy >$LOGS/cron.log || echo locked >$LOGS/cron.log" >/etc/cron.d/rival
+}
+
+# A program with a device cannot be parked.
+start_unfit() {
+    mknod -m 622 /dev/nvidia9 c 1 11
+    start unfit 'exec sleep 5002 3>/dev/nvidia9'
+    soon test -e "/proc/$(pid unfit)/fd/3"
+}
+
+# Windows of a tmux wait for unfit jobs: a script, and a command line. Their next steps must not run.
+unfit_jobs() {
+    mknod -m 622 /dev/nvidia9 c 1 11
+    trap 'rm /dev/nvidia9' EXIT
+    local tmux=(user tmux -L unfit)
+    "${tmux[@]}" new -d 'exec sleep 5001' \; neww -n script 'exec bash --norc' \; neww -n line 'exec bash --norc'
+    "${tmux[@]}" send -t :script "bash -c 'timeout 9000 sleep 5002 3>/dev/nvidia9; touch $LOGS/next'" Enter
+    "${tmux[@]}" send -t :line "sleep 5003 & sleep 5002 3>/dev/nvidia9 | (cat; touch $LOGS/next); touch $LOGS/next" Enter
+    soon bash -c '(($(pgrep -cfx "sleep 5002") == 2))'
+    ssictl drain --park --until-boot --end-unmovable 2>&1 | grep -c 'has ended' | grep -qx '[23]'
+    ssictl resume --parked
+    for window in script line; do
+        "${tmux[@]}" send -t :$window "touch $LOGS/$window" Enter
+        soon test -e $LOGS/$window
+    done
+    test ! -e $LOGS/next
+    test "$(pgrep -afx 'sleep 500.' | cut -d ' ' -f 3 | sort | xargs)" = '5001 5003'
+    end_all
+}
+
+asks_first() {
+    ssictl reboot --if-needed | grep 'needs no reboot'
+    refused 'only root' user ssictl reboot
+    refused 'no time in the future' ssictl reboot --at never
+    start_unfit
+    ssictl reboot --dry-run | grep -A 9 '^user: ' | grep "would end: $(pid unfit) sleep"
+    refused '`--accept losses`' ssictl reboot --accept warnings
+    ssictl reboot --at '23:59 tomorrow' --accept losses
+    user ssictl reboot status --news | grep "would end: $(pid unfit) sleep"
+    lacks 'sleep' setpriv --reuid 1001 --regid 1001 --clear-groups ssictl reboot status
+    ssictl reboot cancel
+    lacks . user ssictl reboot status --news
+    refused 'no reboot is planned' ssictl reboot cancel
+    kill -0 "$(pid unfit)"
+}
+
+tells_afterwards() {
+    ssictl reboot status | grep -A 9 '^user: [0-9]* resumed' | grep "ended: $(pid unfit) sleep"
+    lacks 'sleep' setpriv --reuid 1001 --regid 1001 --clear-groups ssictl reboot status
+    su - user -c 'bash -lic true' 2>&1 | grep "ended: $(pid unfit) sleep"
+    lacks . user ssictl reboot status --news
+}

@@ -1,0 +1,322 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! `ssictl reboot`: reboots this machine, and keeps its programs.
+//!
+//! The command only checks and asks. A transient unit does the rest, so that the tmux of the administrator is kept like any other.
+
+mod harm;
+mod schedule;
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+use std::{env, fs};
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use unum_api::NodesReply;
+use unum_api::admin::NOT_SAFE;
+use unum_api::check::Kernel;
+use unum_api::reboot::{BootItem, LastBootParameters, LastBootReply};
+
+use self::harm::{Accept, Harm, by_user, line};
+use crate::fail::{Fail, printable};
+use crate::out::Output;
+use crate::{ask, checkpoint, out};
+
+/// The transient unit, and its timer.
+const UNIT: &str = "unum-reboot";
+/// systemd has this link while that unit runs.
+const RUNNING: &str = "/run/systemd/units/invocation:unum-reboot.service";
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// `ssictl reboot`.
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Reboot {
+    #[command(subcommand)]
+    command: Option<RebootCommand>,
+    /// Show by user what would be lost. Nothing moves
+    #[arg(long, conflicts_with = "at")]
+    dry_run: bool,
+    /// Do nothing unless a new kernel, module or package needs a reboot
+    #[arg(long)]
+    if_needed: bool,
+    /// Reboot at this local time, such as 03:00 or 'Sun 03:00'. Users hear now which of their programs are at risk
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
+    /// Go on without a question although programs lose files or connections (warnings), or even end (losses)
+    #[arg(long, value_name = "HARM", value_enum)]
+    accept: Option<Accept>,
+    /// The administrator has seen that the next kernel lacks the module
+    #[arg(long, hide = true)]
+    without_module: bool,
+    /// Be the transient unit
+    #[arg(long, hide = true)]
+    in_unit: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum RebootCommand {
+    /// Show what the last reboot has done to your programs, or for an administrator to all, and which reboot is planned
+    Status(Status),
+    /// Call off the reboot that `--at` has planned
+    Cancel,
+}
+
+#[derive(Args, Debug)]
+struct Status {
+    /// For a login: show only what is at risk or waits, and once what was lost
+    #[arg(long)]
+    news: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "text")]
+    output: Output,
+}
+
+impl Reboot {
+    /// The output format.
+    pub(crate) fn output(&self) -> Output {
+        match &self.command {
+            Some(RebootCommand::Status(a)) => a.output,
+            _ => Output::Text,
+        }
+    }
+}
+
+/// Runs a program. Returns what it prints, or fails with its complaint.
+fn run(command: &mut Command) -> Result<String, Fail> {
+    let name = command.get_program().to_string_lossy().into_owned();
+    let done = command.output().map_err(|e| Fail::unrunnable(&name, &e))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    match done.status.success() {
+        true => Ok(text(&done.stdout)),
+        false => Err(Fail::said(format!("{name}: {}", text(&done.stderr)), "")),
+    }
+}
+
+fn last_boot(socket: &Path, news: bool) -> Result<LastBootReply, Fail> {
+    ask::once(socket, "LastBoot", &LastBootParameters { news: Some(news) })
+}
+
+/// Checks, plans, makes or describes a reboot of this machine.
+pub(crate) fn reboot(socket: &Path, a: &Reboot) -> Result<(), Fail> {
+    if let Some(RebootCommand::Status(a)) = &a.command {
+        return status(socket, a.news, a.output);
+    }
+    if !a.dry_run && !rustix::process::geteuid().is_root() {
+        return Err(Fail::not_found(
+            "only root reboots this machine",
+            "`ssictl why PID --reboot` says what a reboot does to a program",
+        ));
+    }
+    if a.command.is_some() {
+        return schedule::cancel();
+    }
+    let at = a.at.as_deref().map(schedule::parse).transpose()?;
+    if a.in_unit {
+        schedule::forget();
+    }
+    let kernel = last_boot(socket, false)?.kernel;
+    let is_needed = kernel.as_ref().is_some_and(|k| k.needs_reboot.is_some());
+    if a.if_needed && !is_needed && at.is_none() {
+        return out::line("this machine needs no reboot");
+    }
+    let harm = foresee(socket, kernel.as_ref())?;
+    if a.dry_run {
+        return Ok(());
+    }
+    let mut accept = a.accept;
+    if harm.level() > accept {
+        if !is_confirmed()? {
+            return Err(not_safe("nothing has happened", &harm));
+        }
+        accept = harm.level();
+    }
+    let lacks_module = kernel.is_some_and(|kernel| kernel.obstacle.is_some());
+    if a.in_unit && lacks_module && !a.without_module {
+        let text = "nothing has happened, because the next kernel has changed, and no program would resume";
+        return Err(Fail::refused(NOT_SAFE, text));
+    } else if a.in_unit {
+        return carry_out(socket, accept);
+    }
+    let options = [
+        a.if_needed.then(|| "--if-needed".to_owned()),
+        lacks_module.then(|| "--without-module".to_owned()),
+        accept.map(|accept| format!("--accept={accept:?}").to_lowercase()),
+    ];
+    start_unit(socket, options.into_iter().flatten(), at)?;
+    match at {
+        Some(at) => schedule::announce(at, a.if_needed, &harm),
+        None => follow(socket),
+    }
+}
+
+fn not_safe(what: &str, harm: &Harm) -> Fail {
+    let option = match harm.level() {
+        Some(Accept::Losses) => "losses",
+        _ => "warnings",
+    };
+    let text = format!("{what}, because the reboot would do harm; `--accept {option}` goes on");
+    Fail::refused(NOT_SAFE, text)
+}
+
+/// Prints and returns what a reboot would do now.
+fn foresee(socket: &Path, kernel: Option<&Kernel>) -> Result<Harm, Fail> {
+    if let Some(next) = kernel.and_then(|kernel| kernel.next.as_ref()) {
+        out::line(&format!("the next kernel is {}", printable(next)))?;
+    }
+    let mut harm = Harm::default();
+    harm.drain(socket, true, true)?;
+    harm.note_kernel(kernel);
+    out::line(&harm.describe())?;
+    Ok(harm)
+}
+
+fn is_confirmed() -> Result<bool, Fail> {
+    let mut answer = String::new();
+    if io::stdin().is_terminal() {
+        let _ = io::stderr().write_all(b"Reboot nevertheless? [y/N] ");
+        let read = io::stdin().read_line(&mut answer);
+        read.map_err(|e| Fail::other(&e))?;
+    }
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}
+
+/// `at` has seconds since 1970.
+fn start_unit(
+    socket: &Path,
+    options: impl Iterator<Item = String>,
+    at: Option<u64>,
+) -> Result<(), Fail> {
+    if fs::symlink_metadata(RUNNING).is_ok() {
+        return Err(Fail::said("a reboot is under way", ""));
+    }
+    if schedule::stop_timer().is_ok() {
+        out::note("the reboot that was planned is called off");
+    }
+    let mut command = Command::new("systemd-run");
+    command.args([
+        "--quiet",
+        "--collect",
+        "--expand-environment=no",
+        "--unit",
+        UNIT,
+    ]);
+    command.arg("--description=Reboot this machine, and keep its programs");
+    if let Some(at) = at {
+        command.arg(format!("--on-calendar=@{at}"));
+        command.arg("--timer-property=AccuracySec=1s");
+    }
+    command.arg(env::current_exe().map_err(|e| Fail::other(&e))?);
+    command.arg("--socket").arg(socket);
+    command.args(["reboot", "--in-unit"]);
+    command.args(options);
+    run(&mut command).map(drop)
+}
+
+/// Waits for the unit. This process may be parked meanwhile, so it keeps nothing open.
+fn follow(socket: &Path) -> Result<(), Fail> {
+    out::line(&format!(
+        "the programs are being saved; `journalctl -fu {UNIT}` shows how far that is"
+    ))?;
+    let boot = fs::read(BOOT_ID).ok();
+    let Ok(invocation) = fs::read_link(RUNNING) else {
+        return Err(Fail::said(
+            "the reboot was given up",
+            "`journalctl -u unum-reboot` says why",
+        ));
+    };
+    while fs::symlink_metadata(RUNNING).is_ok() {
+        sleep(Duration::from_secs(1));
+    }
+    if fs::read(BOOT_ID).ok() != boot {
+        return status(socket, false, Output::Text);
+    }
+    let jobs = run(Command::new("systemctl").arg("list-jobs"));
+    if jobs.is_err() || jobs.is_ok_and(|jobs| jobs.contains("shutdown.target")) {
+        return Ok(());
+    }
+    let filter = format!("_SYSTEMD_INVOCATION_ID={}", invocation.display());
+    out::line(&run(
+        Command::new("journalctl").args(["--output=cat", &filter])
+    )?)?;
+    Err(Fail::said("the reboot was given up", ""))
+}
+
+/// Saves the programs, and reboots. If that costs more than was accepted, they run on here instead.
+fn carry_out(socket: &Path, accept: Option<Accept>) -> Result<(), Fail> {
+    let nodes = ask::once::<NodesReply>(socket, "Nodes", &json!({}));
+    let mut own = nodes.into_iter().flat_map(|reply| reply.nodes);
+    let uncordoned = own.find(|node| node.state == "self" && !node.cordoned);
+    let mut harm = Harm::default();
+    let done = harm
+        .drain(socket, false, accept == Some(Accept::Losses))
+        .and_then(|()| {
+            out::line(&harm.describe())?;
+            if harm.level() > accept {
+                return Err(not_safe("the programs run on", &harm));
+            }
+            // A soft reboot would keep the kernel, and kexec might boot another one than the boot loader.
+            let plain =
+                ["SOFT_REBOOT", "KEXEC"].map(|way| (format!("SYSTEMCTL_SKIP_AUTO_{way}"), "1"));
+            run(Command::new("systemctl").envs(plain).arg("reboot"))
+        });
+    done.map(drop).inspect_err(|_| {
+        if let Err(fail) = undo(socket, &harm.parked, uncordoned.map(|node| node.name)) {
+            fail.report(false);
+        }
+    })
+}
+
+/// Resumes the programs with these PIDs, and brings back those that have left `node`.
+fn undo(socket: &Path, parked: &BTreeSet<u32>, node: Option<String>) -> Result<(), Fail> {
+    let this = env::current_exe().map_err(|e| Fail::other(&e))?;
+    let ssictl = |arguments: &[&str]| match run(Command::new(&this)
+        .arg("--socket")
+        .arg(socket)
+        .args(arguments))
+    {
+        Ok(said) => out::note(&said),
+        Err(fail) => out::note(fail.message()),
+    };
+    for image in checkpoint::all_images(socket)? {
+        if image.kind == "parked" && parked.contains(&image.pid) {
+            ssictl(&["resume", &image.id]);
+        }
+    }
+    if let Some(name) = node {
+        ssictl(&["node", "uncordon", &name, "--bring-back"]);
+    }
+    Ok(())
+}
+
+fn status(socket: &Path, news: bool, output: Output) -> Result<(), Fail> {
+    let (reply, planned) = (last_boot(socket, news)?, schedule::notice());
+    if output == Output::Json {
+        let mut all = json!(reply);
+        all["planned"] = json!(planned);
+        return out::json(&all);
+    }
+    let mut lines = Vec::new();
+    let when = reply.stopped_ms.map(|ms| format!(" of {}", out::time(ms)));
+    let when = when.unwrap_or_default();
+    if news && !reply.items.is_empty() {
+        lines.push(format!(
+            "The reboot{when} has not kept all that you were running:"
+        ));
+        lines.extend(reply.items.iter().map(|item: &BootItem| line(item, false)));
+    } else if !reply.items.is_empty() {
+        lines.push(format!("The reboot{when}:"));
+        lines.push(by_user(&reply.items, false));
+    } else if !news {
+        lines.push("no reboot has moved, parked or ended a program that you may see".to_owned());
+    }
+    lines.extend(planned);
+    let need = reply.kernel.and_then(|kernel| kernel.needs_reboot);
+    lines.extend(need.map(|why| format!("this machine needs a reboot: {}", printable(&why))));
+    lines.iter().try_for_each(|text| out::line(text))
+}

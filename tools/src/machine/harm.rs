@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What a reboot of this machine costs, by user.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use clap::ValueEnum;
+use nix::unistd::{Uid, User};
+use unum_api::admin::{DrainParameters, DrainReply};
+use unum_api::check::Kernel;
+use unum_api::reboot::{BootFate, BootItem};
+
+use crate::fail::{Fail, printable};
+use crate::{outside, progress};
+
+/// The harm that an administrator accepts. The second includes the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(super) enum Accept {
+    Warnings,
+    Losses,
+}
+
+/// The reports of a drain, or of its dry run.
+#[derive(Debug, Default)]
+pub(super) struct Harm {
+    pub(super) items: Vec<BootItem>,
+    /// The PIDs of the programs that are parked.
+    pub(super) parked: BTreeSet<u32>,
+}
+
+impl Harm {
+    /// Moves or parks all programs of this machine until its boot, or only asks what that would do. With `may_end`, a job that
+    /// can go nowhere is ended, so that the rest of its tmux is kept.
+    pub(super) fn drain(&mut self, socket: &Path, is_dry: bool, may_end: bool) -> Result<(), Fail> {
+        let parameters = DrainParameters {
+            dry_run: Some(is_dry),
+            park: Some(true),
+            until_boot: Some(true),
+            end_unmovable: Some(may_end),
+            spare: Some(std::process::id()),
+            ..DrainParameters::default()
+        };
+        progress::call(socket, "Drain", &parameters, |reply| self.note(reply))
+            .map(drop::<DrainReply>)
+            .map_err(|e| Fail::call(socket, e))
+    }
+
+    fn note(&mut self, reply: DrainReply) {
+        self.items.extend(reply.warning.map(|text| BootItem {
+            uid: reply.uid,
+            pid: reply.ends,
+            fate: reply.ends.map_or(BootFate::Warning, |_| BootFate::Lost),
+            text,
+        }));
+        // The program in which this command runs is examined later, by the unit.
+        let Some(program) = reply.program.filter(|p| !outside::is_ancestor(p.pid)) else {
+            return;
+        };
+        let (fate, text) = match (program.to, program.why) {
+            (None, why) => (
+                BootFate::Lost,
+                format!("{}: {}", program.comm, why.unwrap_or_default()),
+            ),
+            _ if program.parked == Some(true) => (BootFate::Resumed, program.comm),
+            _ => (BootFate::Moved, program.comm),
+        };
+        self.parked
+            .extend((fate == BootFate::Resumed).then_some(program.pid));
+        self.items.push(BootItem {
+            uid: Some(program.uid),
+            pid: Some(program.pid),
+            fate,
+            text,
+        });
+    }
+
+    /// Without the module, no program would run after the boot.
+    pub(super) fn note_kernel(&mut self, kernel: Option<&Kernel>) {
+        let Some(Kernel {
+            obstacle: Some(obstacle),
+            remedy,
+            ..
+        }) = kernel
+        else {
+            return;
+        };
+        let remedy = remedy.as_deref().unwrap_or_default();
+        self.items.push(BootItem {
+            uid: None,
+            pid: None,
+            fate: BootFate::Waits,
+            text: format!("all that is parked, because {obstacle}; {remedy}"),
+        });
+    }
+
+    /// What has to be accepted.
+    pub(super) fn level(&self) -> Option<Accept> {
+        match self.items.iter().map(|item| item.fate).max()? {
+            BootFate::Resumed | BootFate::Moved => None,
+            BootFate::Warning => Some(Accept::Warnings),
+            BootFate::Waits | BootFate::Lost => Some(Accept::Losses),
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        match self.items.is_empty() {
+            true => "no user runs a program here".to_owned(),
+            false => by_user(&self.items, true),
+        }
+    }
+}
+
+/// One item, indented. `is_ahead` says whether the reboot is still to come.
+pub(super) fn line(item: &BootItem, is_ahead: bool) -> String {
+    let fate = match (item.fate, is_ahead) {
+        (BootFate::Resumed, _) => "resumed",
+        (BootFate::Moved, _) => "moved",
+        (BootFate::Warning, _) => "warning",
+        (BootFate::Waits, true) => "would wait",
+        (BootFate::Waits, false) => "waits",
+        (BootFate::Lost, true) => "would end",
+        (BootFate::Lost, false) => "ended",
+    };
+    let pid = item.pid.map(|pid| format!("{pid} ")).unwrap_or_default();
+    format!("  {fate}: {pid}{}", printable(&item.text))
+}
+
+/// For each user, the number of programs that are kept, and a line for each harm, the worst first.
+pub(super) fn by_user(items: &[BootItem], is_ahead: bool) -> String {
+    let mut users = BTreeMap::<_, Vec<_>>::new();
+    for item in items {
+        users.entry(item.uid).or_default().push(item);
+    }
+    let mut lines = Vec::new();
+    for (uid, mut items) in users {
+        let count = |fate| items.iter().filter(|item| item.fate == fate).count();
+        let name = |uid| match User::from_uid(Uid::from_raw(uid)) {
+            Ok(Some(user)) => printable(&user.name),
+            _ => format!("user {uid}"),
+        };
+        let kept = if is_ahead { "parked" } else { "resumed" };
+        lines.push(
+            match (uid, count(BootFate::Resumed), count(BootFate::Moved)) {
+                (None, ..) => "this machine:".to_owned(),
+                (Some(uid), parked, 0) => format!("{}: {parked} {kept}", name(uid)),
+                (Some(uid), parked, moved) => {
+                    format!("{}: {moved} moved, {parked} {kept}", name(uid))
+                }
+            },
+        );
+        items.retain(|item| item.fate > BootFate::Moved);
+        items.sort_by_key(|item| std::cmp::Reverse(item.fate));
+        lines.extend(items.into_iter().map(|item| line(item, is_ahead)));
+    }
+    lines.join("\n")
+}
