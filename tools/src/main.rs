@@ -24,6 +24,7 @@ mod kv;
 mod lock;
 mod machine;
 mod migrate;
+mod names;
 mod node;
 mod out;
 mod outside;

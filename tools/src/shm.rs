@@ -14,7 +14,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use nix::unistd::{Uid, User};
 use serde::Serialize;
 use ssi::dsm::wire::{
     Attributes, COPIES, FIGURES, FIGURES_OF, Figures, MOUNT_POINT, PAGE_BYTES, UNNAMED,
@@ -338,8 +337,12 @@ fn list(output: Output) -> Result<(), Fail> {
         ["NAME", "USER", "BYTES", "NODES", "FAULTS", "TRANSFERS"],
         &[2, 4, 5],
     );
+    let mut users = std::collections::BTreeMap::new();
     for s in &segments {
-        let user = User::from_uid(Uid::from_raw(s.uid)).ok().flatten();
+        let user = users
+            .entry(s.uid)
+            .or_insert_with(|| crate::names::of_user(s.uid))
+            .clone();
         let count = |count: u64| {
             if s.nodes.is_empty() {
                 "-".to_owned()
@@ -349,7 +352,7 @@ fn list(output: Output) -> Result<(), Fail> {
         };
         table.add_row([
             s.name.escape_debug().to_string(),
-            user.map_or_else(|| s.uid.to_string(), |user| user.name),
+            user.unwrap_or_else(|| s.uid.to_string()),
             s.bytes.to_string(),
             named(s.nodes.iter().map(|m| m.node)),
             count(s.sum(|m| m.faults)),

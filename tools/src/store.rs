@@ -29,7 +29,7 @@ pub(crate) enum StoreCommand {
         #[arg(long, value_parser = mode)]
         mode: Option<u32>,
         /// Its group [default: yours]
-        #[arg(long, value_parser = |name: &str| id_of("group", name))]
+        #[arg(long, value_parser = |name: &str| crate::names::id_of("group", name))]
         group: Option<u32>,
         #[command(flatten)]
         show: Show,
@@ -52,7 +52,7 @@ pub(crate) enum StoreCommand {
         #[arg(required = true)]
         name: Vec<String>,
         /// As an administrator: those of this user
-        #[arg(long, value_parser = |name: &str| id_of("passwd", name))]
+        #[arg(long, value_parser = |name: &str| crate::names::id_of("passwd", name))]
         user: Option<u32>,
     },
 }
@@ -62,25 +62,6 @@ fn mode(text: &str) -> Result<u32, &'static str> {
         .ok()
         .filter(|mode| *mode <= 0o777)
         .ok_or("three octal digits are wanted")
-}
-
-/// A static program cannot use the modules of the name service itself.
-fn id_of(database: &str, name: &str) -> Result<u32, &'static str> {
-    let look_up = || {
-        let found = std::process::Command::new("getent")
-            .args([database, "--", name])
-            .output()
-            .ok()?;
-        String::from_utf8_lossy(&found.stdout)
-            .split(':')
-            .nth(2)?
-            .parse()
-            .ok()
-    };
-    name.parse()
-        .ok()
-        .or_else(look_up)
-        .ok_or("this name is unknown")
 }
 
 impl StoreCommand {

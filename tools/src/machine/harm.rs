@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clap::ValueEnum;
-use nix::unistd::{Uid, User};
 use unum_api::admin::{DrainParameters, DrainReply};
 use unum_api::check::Kernel;
 use unum_api::reboot::{BootFate, BootItem};
@@ -27,6 +26,8 @@ pub(super) struct Harm {
     pub(super) items: Vec<BootItem>,
     /// The PIDs of the programs that are parked.
     pub(super) parked: BTreeSet<u32>,
+    /// What is no harm, but good to know.
+    notes: Vec<String>,
 }
 
 impl Harm {
@@ -47,6 +48,7 @@ impl Harm {
     }
 
     fn note(&mut self, reply: DrainReply) {
+        self.notes.extend(reply.note);
         self.items.extend(reply.warning.map(|text| BootItem {
             uid: reply.uid,
             pid: reply.ends,
@@ -104,10 +106,15 @@ impl Harm {
     }
 
     pub(super) fn describe(&self) -> String {
-        match self.items.is_empty() {
+        let harm = match self.items.is_empty() {
             true => "no user runs a program here".to_owned(),
             false => by_user(&self.items, true),
-        }
+        };
+        let notes = self
+            .notes
+            .iter()
+            .map(|note| format!("\nnote: {}", printable(note)));
+        harm + &String::from_iter(notes)
     }
 }
 
@@ -135,9 +142,9 @@ pub(super) fn by_user(items: &[BootItem], is_ahead: bool) -> String {
     let mut lines = Vec::new();
     for (uid, mut items) in users {
         let count = |fate| items.iter().filter(|item| item.fate == fate).count();
-        let name = |uid| match User::from_uid(Uid::from_raw(uid)) {
-            Ok(Some(user)) => printable(&user.name),
-            _ => format!("user {uid}"),
+        let name = |uid| match crate::names::of_user(uid) {
+            Some(name) => printable(&name),
+            None => format!("user {uid}"),
         };
         let kept = if is_ahead { "parked" } else { "resumed" };
         lines.push(

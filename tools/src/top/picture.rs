@@ -8,7 +8,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Instant;
 
-use nix::unistd::{Uid, User};
 use serde::Serialize;
 use serde_json::json;
 use ssi::proto::id::NodeId;
@@ -138,10 +137,10 @@ impl Looker {
         let fields: Vec<&str> = rest.split(' ').collect();
         let number = |n: usize| fields.get(n)?.parse::<u64>().ok();
         let uid = fs::metadata(format!("/proc/{pid}")).ok()?.uid();
-        let user = self.users.entry(uid).or_insert_with(|| {
-            let found = User::from_uid(Uid::from_raw(uid)).ok().flatten();
-            found.map_or_else(|| uid.to_string(), |u| u.name)
-        });
+        let user = self
+            .users
+            .entry(uid)
+            .or_insert_with(|| crate::names::of_user(uid).unwrap_or_else(|| uid.to_string()));
         let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let arguments = String::from_utf8_lossy(&arguments).replace('\0', " ");
         let command = match arguments.trim() {
