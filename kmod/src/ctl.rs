@@ -163,6 +163,7 @@ fn handle(req: &Request<'_>) -> Result {
                 has_segments: a.get(Attr::CommonShm).is_some(),
                 stored: stored::afterwards(&a).zip(a.u32(Attr::Fd).ok()),
                 is_same_machine: a.get(Attr::SameMachine).is_some(),
+                in_unit: a.get(Attr::InUnit).is_some(),
             };
             verdict(
                 req,
@@ -407,6 +408,7 @@ fn why(req: &Request<'_>, a: &Attrs<'_>) -> Result {
         for_good: a.get(Attr::ForGood).is_some(),
         takes_files: a.get(Attr::TakesFiles).is_some(),
         stored: stored::afterwards(a),
+        in_unit: a.get(Attr::InUnit).is_some(),
         ..link::Target::new(to)
     };
     let judged = capture::why(

@@ -83,10 +83,10 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.ptraced != 0 || f.tracing_others != 0 {
         return no(Reason::Traced);
     }
-    if f.confined & 1 != 0 {
+    if f.confined & 1 != 0 || f.confined & 4 != 0 && !target.in_unit {
         return no(Reason::Confined);
     }
-    if f.confined != 0 {
+    if f.confined & 2 != 0 {
         return Err(Refusal::named(
             Reason::Confined,
             0,
@@ -99,7 +99,7 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.compat != 0 {
         return no(Reason::Compat);
     }
-    if f.ns_other == 1 {
+    if f.ns_other == 1 || f.ns_other == 3 && !target.in_unit {
         return no(Reason::Namespace);
     }
     // A deputy would translate the IDs in signals once more, and could not enter another namespace.
@@ -259,7 +259,7 @@ pub fn check(
     if known.is_none() && !target.takes_pid(here, pid) {
         return Err(Refusal::new(Reason::TooOld));
     }
-    judge_rights(&t)?;
+    judge_rights(&t, target.in_unit)?;
     judge_machine(pid, target)?;
     Ok((t, known, home))
 }
@@ -355,7 +355,7 @@ fn look_at_family(of: &Move<'_>, converted: &[Inode]) -> Judged<()> {
             continue;
         };
         if m.pid != root {
-            judge_rights(&t).map_err(|r| r.of_member(m.pid))?;
+            judge_rights(&t, target.in_unit).map_err(|r| r.of_member(m.pid))?;
             match judge_member(&t, m.pid, of.here, target) {
                 // It is not there any more when the family moves.
                 Err(r) if r.reason == Reason::Ending => continue,

@@ -13,18 +13,18 @@ use crate::sys::task::TaskRef;
 /// # Errors
 /// [`Reason::Rights`], [`Reason::Confined`], [`Reason::Seccomp`].
 #[inline(never)]
-pub fn judge_rights(t: &TaskRef) -> Judged<()> {
+pub fn judge_rights(t: &TaskRef, in_unit: bool) -> Judged<()> {
     let no = |reason, text: &[u8]| Err(Refusal::named(reason, 0, text));
     let mut threads = t.threads()?.into_iter().filter_map(TaskRef::find);
     if threads.any(|thread| any_key(&thread, is_own_key)) {
         return no(Reason::Rights, b"it has keys in its keyrings (keyctl show)");
     }
     super::landlock::judge(t)?;
-    judge_filters(t)
+    judge_filters(t, in_unit)
 }
 
-/// Checks whether the seccomp filters of a process bear a stop, and can move.
-pub(super) fn judge_filters(t: &TaskRef) -> Judged<()> {
+/// Checks whether the seccomp filters of a process bear a stop, and can move. With `in_unit`, it returns into its cgroup.
+pub(super) fn judge_filters(t: &TaskRef, in_unit: bool) -> Judged<()> {
     let why: &[u8] = match t.facts().seccomp {
         0 => return Ok(()),
         bits if bits & 2 != 0 => b"syscall user dispatch",
@@ -32,7 +32,7 @@ pub(super) fn judge_filters(t: &TaskRef) -> Judged<()> {
         bits if bits & 8 != 0 => b"its threads have different filters",
         _ if t.has_seccomp_listener() => b"a filter with a supervisor",
         // A hardened unit would arrive with only a part of its restrictions.
-        _ if t.has_cgroup_filter() => b"its cgroup filters packets or devices, too",
+        _ if !in_unit && t.has_cgroup_filter() => b"its cgroup filters packets or devices, too",
         // A stop causes the first call, and another vdso or clock source the others.
         _ if !t.may_call(nr::RESTART_SYSCALL, 0) => b"a filter forbids restart_syscall",
         _ if !(0..2).all(|clock| t.may_call(nr::CLOCK_GETTIME, clock)) => {

@@ -328,7 +328,7 @@ fn is_in_dev_shm(file: &Held) -> bool {
 fn judge_sharer(one: &Sharer, here: NodeId) -> Judged<()> {
     let facts = settled(&one.task, one.pid);
     judge(&facts, Children::Stay, &Target::new(None))?;
-    super::rights::judge_filters(&one.task)?;
+    super::rights::judge_filters(&one.task, false)?;
     if super::landlock::any_thread(&one.task, |domain| domain.is_some())? {
         return Err(Refusal::named(Reason::Confined, 0, b"a Landlock domain"));
     }

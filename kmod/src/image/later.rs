@@ -24,8 +24,8 @@ aligned! {
         pub login_session: u32,
         /// Whether it may have children that have stayed at its home.
         pub has_left_children: u32,
-        /// Zero.
-        pub reserved: u32,
+        /// Value of `PR_GET_MDWE`.
+        pub denies_write_execute: u32,
     }
 
     /// Body of [`super::Kind::SharedTables`].

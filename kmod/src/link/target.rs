@@ -30,6 +30,8 @@ pub struct Target {
     pub stored: Option<Afterwards>,
     /// Whether the process is to go on from that disk on this machine, and only once.
     pub is_same_machine: bool,
+    /// Whether ssid gives it the mounts of its unit again there.
+    pub in_unit: bool,
 }
 
 impl Target {
@@ -45,6 +47,7 @@ impl Target {
             only_unstarted: false,
             stored: None,
             is_same_machine: false,
+            in_unit: false,
         }
     }
 

@@ -75,6 +75,8 @@ pub struct AtTarget<'a> {
     pub stored: Option<(Afterwards, u32)>,
     /// See [`Target::is_same_machine`].
     pub is_same_machine: bool,
+    /// See [`Target::in_unit`].
+    pub in_unit: bool,
 }
 
 /// Starts to move `pid` and its `companions` to `to`, or returns the reason why that is impossible. Events report what follows.
@@ -107,6 +109,7 @@ pub fn migrate(
         only_unstarted: there.only_unstarted,
         stored: there.stored.map(|how| how.0),
         is_same_machine: there.is_same_machine && tape.is_some(),
+        in_unit: there.in_unit && tape.is_some(),
         ..Target::new(Some(to))
     };
     let of = Move {

@@ -187,7 +187,7 @@ impl Movers {
             return Err(Refusal::new(Reason::Ending));
         }
         for one in &movers.all {
-            judge_rights(&one.leader)
+            judge_rights(&one.leader, m.there.in_unit)
                 .and_then(|()| one.judge(m))
                 .map_err(|r| movers.blame(one.process.pid, r))?;
         }

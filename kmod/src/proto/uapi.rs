@@ -308,6 +308,8 @@ pub enum Attr {
     SameMachine = 136,
     /// Array of [`ConnectionEnds`].
     Connections = 137,
+    /// Flag: the stored processes may have mounts of their own and `PR_SET_MDWE`, because they return into their unit.
+    InUnit = 138,
 }
 
 /// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.

@@ -219,6 +219,18 @@ pub fn related_status(pid: u32, native: &[u8]) -> Result<KVVec<u8>> {
     Ok(all)
 }
 
+/// Writes the arguments of a process of this node, however long they are.
+fn show_whole_cmdline(task: &TaskRef, write: &mut dyn FnMut(&[u8])) -> Result {
+    /// More than execve(2) accepts.
+    const MOST_BYTES: usize = 8 << 20;
+    let mut buffer = KVVec::from_elem(0, MAX_CMDLINE_BYTES, GFP_KERNEL)?;
+    if task.cmdline(&mut buffer).len() == MAX_CMDLINE_BYTES {
+        buffer = KVVec::from_elem(0, MOST_BYTES, GFP_KERNEL)?;
+    }
+    write(task.cmdline(&mut buffer));
+    Ok(())
+}
+
 /// Passes the contents of a file of /proc/PID, or of one of its threads, to `write`.
 ///
 /// # Errors
@@ -270,10 +282,7 @@ pub fn show(pid: u32, tid: u32, file: u32, write: &mut dyn FnMut(&[u8])) -> Resu
     // A file may have been opened before its process arrived on this node, or came home.
     let runs_here = said.is_none() && matches!(place(pid), Place::Guest | Place::Here);
     match TaskRef::find(tid).filter(|task| runs_here && task.tgid() == pid) {
-        Some(task) if file == file::CMDLINE => {
-            write(task.cmdline(&mut KVec::of_zeros(MAX_CMDLINE_BYTES)?));
-            return Ok(());
-        }
+        Some(task) if file == file::CMDLINE => return show_whole_cmdline(&task, write),
         Some(task) => task.record(pid == tid, &mut record),
         None => with_record(pid, tid, &mut |r, _| *record = *r).ok_or(ESRCH)?,
     }

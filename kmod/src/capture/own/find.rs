@@ -76,6 +76,12 @@ impl Together<'_> {
         self.processes.first().map_or(u32::MAX, |p| p.1.uid())
     }
 
+    /// Whether they may take along a file of this owner. A stored tree of root, such as an ssh login, also has those of its members.
+    pub(super) fn may_own(&self, owner: u32) -> bool {
+        let is_members = || self.processes.iter().any(|p| p.1.uid() == owner);
+        owner == self.user() || self.is_stored() && self.user() == 0 && is_members()
+    }
+
     /// Whether the target is a disk. ssid sees to it then that each path leads to the right contents.
     pub(super) fn is_stored(&self) -> bool {
         self.target.stored.is_some()
@@ -293,7 +299,7 @@ impl OwnFiles {
                 // Files with names are left where they are, unless others could not see what is written to them.
                 let may_take = kind != OwnKind::Memory
                     || !f.file.has_shared_name()
-                    || look.owner == together.user() && self.areas.number_of(shared).is_some();
+                    || together.may_own(look.owner) && self.areas.number_of(shared).is_some();
                 may_take && goes && may_be_alone && has_all
             }
             OwnKind::Pipe => is_alone,
@@ -302,7 +308,7 @@ impl OwnFiles {
                 // A pipe with a closed end waits for other processes of this node, and so does an empty one of a single process.
                 let is_in_use = together.processes.len() > 1 || look.has_data != 0;
                 let is_needed = together.target.for_good || is_in_use && !f.file.has_closed_end();
-                let is_own = look.owner == together.user();
+                let is_own = together.may_own(look.owner);
                 is_alone && (look.has_name == 0 || is_needed && is_common && is_own)
             }
             // Others that share the open file would share its offset, too. With a mapped file, that is given up.
@@ -310,14 +316,14 @@ impl OwnFiles {
                 let moves =
                     is_alone || f.descriptors == 0 || self.areas.number_of(shared).is_some();
                 if moves && alias::exists(f.file.segment()) {
-                    judge_alias(f, look.owner == together.user())?;
+                    judge_alias(f, together.may_own(look.owner))?;
                 }
                 moves
             }
             OwnKind::Attachment => true,
             OwnKind::Queue => {
                 let has_all = self.sharers.get(&shared) == Some(&look.files);
-                look.owner == together.user() && has_all && (is_alone || !together.stand_still)
+                together.may_own(look.owner) && has_all && (is_alone || !together.stand_still)
             }
             OwnKind::Ring => {
                 super::rings::judge(f, is_alone, together.stand_still, together.processes)?
@@ -520,13 +526,14 @@ impl OwnFiles {
         if !has_some && !together.processes.iter().any(|p| creates(&p)) {
             return Ok(());
         }
-        let (user, mut stays) = (together.user(), None);
+        let mut stays = None;
         for_each_segment(|s| {
             let creator = together.processes.iter().find(|p| p.0 == s.creator);
             let is_own = |o: &Open| is_sysv(o) && o.own.segment == s.id;
-            let is_converted = s.uid == user && together.converted.iter().any(|i| i.is_sysv(s.id));
+            let is_converted =
+                together.may_own(s.uid) && together.converted.iter().any(|i| i.is_sysv(s.id));
             let can_leave = match is_converted || self.open.iter().any(is_own) {
-                true => s.uid == user,
+                true => together.may_own(s.uid),
                 false => creator.filter(creates).is_none(),
             };
             if !can_leave {

@@ -27,7 +27,7 @@ const TEMPORARY: [&[u8]; 5] = [
 
 /// The names of sockets mean something else in a sandbox, and in the network of a floating address.
 pub(super) fn has_names_of_node(t: &TaskRef) -> bool {
-    t.facts().ns_other == 0 && Network::of(t).is_none()
+    matches!(t.facts().ns_other, 0 | 3) && Network::of(t).is_none()
 }
 
 impl Together<'_> {

@@ -38,7 +38,7 @@ impl Together<'_> {
     #[inline(never)]
     pub(super) fn takes_nameless(&self, file: &Held, look: &Own) -> bool {
         // An image must not show the user a log that he may not read.
-        let is_users = look.owner == self.user()
+        let is_users = self.may_own(look.owner)
             || file.flags() & flag::ACCMODE != flag::WRITE_ONLY && file.has_writer();
         let most = if self.is_stored() {
             u64::MAX

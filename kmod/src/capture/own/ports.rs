@@ -43,7 +43,10 @@ impl Together<'_> {
     /// Whether the target could have this socket, if its peer moves too.
     #[inline(never)]
     pub(super) fn may_take_port(&self, file: &Held) -> bool {
-        let is_root = || self.processes.iter().all(|p| p.1.uid() == 0);
+        // The first process binds the ports at the target.
+        let is_root = || {
+            self.is_stored() && self.user() == 0 || self.processes.iter().all(|p| p.1.uid() == 0)
+        };
         let can_move = |s: Inet<'_>| {
             let ends = s.ends();
             s.obstacle().is_none()

@@ -70,7 +70,7 @@ pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64
 /// Whether no security module limits whom the caller signals.
 #[inline(never)]
 fn signals_freely() -> bool {
-    let has_only_landlock = |t: TaskRef| t.facts().confined & 1 == 0;
+    let has_only_landlock = |t: TaskRef| t.facts().confined & 5 == 0;
     caller().confined == 0
         || !landlock::restricts(landlock::SIGNALS)
             && TaskRef::find(task::tid()).is_some_and(has_only_landlock)

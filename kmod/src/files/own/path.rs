@@ -27,7 +27,11 @@ fn contents(file: &Held) -> Result<(u64, i64)> {
         // Both may differ in its copy. No other file has this length.
         return Ok((u64::MAX, 0));
     }
-    let a = file.getattr()?;
+    // FUSE answers only the user who has mounted it.
+    let a = match file.is_on_fuse() {
+        true => file.as_opener(|| file.getattr())?,
+        false => file.getattr()?,
+    };
     let ns = a.sec[CHANGED].get().saturating_mul(1_000_000_000);
     Ok((
         a.size.get(),

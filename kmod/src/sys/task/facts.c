@@ -261,13 +261,17 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f, size_t landlock_
 		f->aio = !!rcu_access_pointer(t->mm->ioctx_table);
 		/* PR_SET_MDWE */
 		if (mm_flags_test(MMF_HAS_MDWE, t->mm))
-			f->confined = 1;
+			f->confined |= 4;
 	}
 	strscpy_pad(f->comm, t->comm, sizeof(f->comm));
 	task_unlock(t);
 	/* In a user namespace there may be mounts whose lookup never ends, so such tasks are not looked up. */
-	if (!own_mounts && !f->kthread && f->ns_other != 1 && (is_jailed(t) || (other_mounts && !is_in_session(t))))
+	if (own_mounts || f->kthread || f->ns_other == 1)
+		return;
+	if (is_jailed(t))
 		f->ns_other = 1;
+	else if (other_mounts && !is_in_session(t))
+		f->ns_other = f->ns_other ? 1 : 3;
 }
 
 /* Lists the keyring of a thread (0), its process (1) or its session (2). The number of keys may be larger than `max`. */

@@ -18,7 +18,8 @@ pub struct Facts {
     /// Bit 0: a filter; bit 1: it handles system calls itself (syscall user dispatch); bit 2: strict mode; bit 3: its threads
     /// have different filters.
     pub seccomp: u32,
-    /// 1: it has a namespace or a root directory that cannot move; 2: it has a user namespace, which may.
+    /// 1: it has a namespace or a root directory that cannot move; 2: it has a user namespace, which may; 3: it only has
+    /// mounts that root has made for it, as systemd does for a unit.
     pub ns_other: u32,
     pub compat: u32,
     pub vfork_child: u32,
@@ -36,7 +37,7 @@ pub struct Facts {
     pub tracing_others: u32,
     pub cpu_timers: u32,
     pub real_parent: u32,
-    /// Bit 0: a security module other than Landlock confines it; bit 1: it has restricted speculation.
+    /// Bit 0: a security module other than Landlock confines it; bit 1: it has restricted speculation; bit 2: `PR_SET_MDWE`.
     pub confined: u32,
     /// Whether its threads have different credentials.
     pub mixed_rights: u32,

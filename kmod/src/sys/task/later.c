@@ -159,6 +159,7 @@ void ssi_later_get(struct ssi_later *l)
 	l->reaper = sig->is_child_subreaper;
 	l->login_uid = 1 + from_kuid(&init_user_ns, audit_get_loginuid(current));
 	l->login_session = audit_get_sessionid(current);
+	l->denies_write_execute = mm_flags_test(MMF_HAS_MDWE, current->mm) | mm_flags_test(MMF_HAS_MDWE_NO_INHERIT, current->mm) << 1;
 	l->no_huge_pages = mm_flags_test(MMF_DISABLE_THP_COMPLETELY, current->mm) ? 1 :
 			   mm_flags_test(MMF_DISABLE_THP_EXCEPT_ADVISED, current->mm) ? 3 : 0;
 }
@@ -169,6 +170,11 @@ void ssi_later_set(const struct ssi_later *l)
 	struct task_struct *t;
 
 	set_stopped(l->stopped, l->stopped ? l->stopped - 1 : 0);
+	/* No page may become executable afterwards, so this has to come last. */
+	if (l->denies_write_execute & 1)
+		mm_flags_set(MMF_HAS_MDWE, current->mm);
+	if (l->denies_write_execute == 3)
+		mm_flags_set(MMF_HAS_MDWE_NO_INHERIT, current->mm);
 #ifdef CONFIG_AUDIT
 	/* Threads that it creates later inherit this. */
 	if (!l->login_uid)
