@@ -16,6 +16,8 @@ mod format;
 mod frozen;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
+mod hangup;
+pub(crate) mod hooks;
 mod ids;
 mod openers;
 mod order;
@@ -33,6 +35,7 @@ mod store;
 mod take;
 #[cfg(test)]
 mod tests;
+mod units;
 mod vet;
 mod watches;
 mod write_back;
@@ -47,6 +50,7 @@ pub(crate) use self::admit::bounds_of;
 pub use self::connections::shut_gate_at_boot;
 use self::error::{Result, declined, unavailable};
 pub(crate) use self::ids::reserve_at_start;
+pub(crate) use self::park::roster::Roster;
 use self::store::Store;
 use crate::base::audit::{Audit, DONE, Event};
 use crate::base::config::Config;
@@ -79,6 +83,8 @@ pub(crate) struct Machine {
 pub(crate) struct Images {
     pub(crate) here: Machine,
     store: Arc<Store>,
+    /// The directory with the units of systemd.
+    units: std::path::PathBuf,
     boot: String,
     at_once: Quota<u32>,
     ids: ids::Ids,
@@ -90,6 +96,7 @@ pub(crate) struct Images {
     write_back: write_back::WriteBack,
     restores: park::temporary::Restores,
     barrier: park::barrier::Barrier,
+    held: hangup::Held,
     is_shutting_down: AtomicBool,
 }
 
@@ -114,6 +121,7 @@ impl Images {
         Arc::new(Self {
             here,
             store: Store::open(config.checkpoints.clone()),
+            units: config.units.clone(),
             boot: machine::boot_id().unwrap_or_default(),
             at_once: Quota::new(MAX_AT_ONCE.0, MAX_AT_ONCE.1),
             ids: ids::Ids::default(),
@@ -125,6 +133,7 @@ impl Images {
             write_back: write_back::WriteBack::default(),
             restores: park::temporary::Restores::default(),
             barrier: park::barrier::Barrier::default(),
+            held: hangup::Held::default(),
             is_shutting_down: AtomicBool::new(false),
         })
     }
@@ -142,8 +151,10 @@ impl Images {
                     && (frozen.contains(&head.id)
                         || proc::is_alive(head.pid) && proc::comm(head.pid) == head.comm)
             });
+            units::leave::unmute(&this.units, &this.store);
         })
         .await;
+        tokio::task::spawn_blocking(hooks::resume_interrupted);
         tokio::join!(
             self.resume_after_boot(),
             self.tend_ids(),

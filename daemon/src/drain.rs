@@ -20,6 +20,7 @@ mod gather;
 mod keepers;
 pub mod ledger;
 mod leftovers;
+mod local_directories;
 pub mod local_files;
 mod losses;
 mod move_away;
@@ -44,6 +45,7 @@ use unum_api::failure::Failure;
 use self::detach_rest::Occasion;
 use self::detached::DetachedProcesses;
 use self::leftovers::{Settled, only_callers};
+use self::local_directories::LocalWork;
 use self::local_files::Temporary;
 use self::moves_of_drain::{Deadline, Moves};
 use crate::base::turns::Turns;
@@ -59,7 +61,7 @@ use crate::placement::{About, Placement};
 use crate::pods::Pods;
 use crate::process::idle_login::is_idle;
 use crate::process::proc;
-use crate::process::programs::{Here, Program};
+use crate::process::programs::Program;
 use crate::process::service::Service;
 use crate::this_node::{ThisNode, blocking};
 use crate::transport::messages::{Answer, Drain, Drained, Progress, Request};
@@ -95,6 +97,11 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Whether a program is parked rather than lose something by its move, because this node comes back at once.
+    fn may_park(&self) -> bool {
+        self.park && (self.until_boot || self.rolling)
+    }
+
     /// Fails with `refusal` if a dry run has a warning, or a program that stays. Passes these reports on, or all if this plan is dry.
     async fn must_be_safe<F: Future<Output = Result<(), Failure>>>(
         &self,
@@ -184,25 +191,33 @@ impl Drainer {
     }
 
     /// Has the processes that are away do without this node, which is shutting down, and waits for their memory. Reports those that
-    /// end with it nevertheless. Nothing moves, and no majority is needed.
-    pub fn detach_for_shutdown(self: &Arc<Self>) -> Reports {
+    /// end with it nevertheless. Nothing moves, and no majority is needed. With a plan, the programs that run here are then parked.
+    pub fn detach_for_shutdown(self: &Arc<Self>, park: Option<Plan>) -> Reports {
         let drainer = Arc::clone(self);
         reporting(|to| async move {
-            // The children of a process that has ended elsewhere may still need its pages.
-            let node = &drainer.node;
-            if node.roles().await?.away.is_empty()
-                && !matches!(node.module.leaving_segments().await, Ok(1..))
-            {
-                return Ok(());
-            }
-            let work = async {
-                // A process is detached only when its host has all its private memory.
-                let detached = drainer.detach_rest(&[], Occasion::Shutdown, &to).await;
-                let followed = drainer.wait_for_segments().await;
-                detached.and(followed)
-            };
-            drainer.placement.metering(&to, drop, work).await
+            let detached = drainer.detach_all(&to).await;
+            let Some(plan) = park else { return detached };
+            let roles = drainer.node.roles().await?;
+            let (images, plan) = (&drainer.images, &plan);
+            let work = |to| async move { parking::park_here(images, roles, plan, &to).await };
+            detached.and(images.keeping_reports(&to, work).await)
         })
+    }
+
+    async fn detach_all(self: &Arc<Self>, to: &ToCaller) -> Result<(), Failure> {
+        // The children of a process that has ended elsewhere may still need its pages.
+        if self.node.roles().await?.away.is_empty()
+            && !matches!(self.node.module.leaving_segments().await, Ok(1..))
+        {
+            return Ok(());
+        }
+        let work = async {
+            // A process is detached only when its host has all its private memory.
+            let detached = self.detach_rest(&[], Occasion::Shutdown, to).await;
+            let followed = self.wait_for_segments().await;
+            detached.and(followed)
+        };
+        self.placement.metering(to, drop, work).await
     }
 
     /// Drains this node for an administrator of another one.
@@ -286,7 +301,9 @@ impl Drainer {
         to: &ToCaller,
     ) -> Result<(), Failure> {
         let mut moves = Moves::new(self.node.own(), user, plan.dry_run, plan.strict, until);
-        moves.may_park = plan.park && (plan.until_boot || plan.rolling);
+        if plan.may_park() {
+            moves.roster = Some(self.roster().await?);
+        }
         let moves = &Arc::new(moves);
         let named = self.named_services(&plan.services, plan.rolling).await?;
         if let Some(obstacle) = self.node.kernel().await?.obstacle {
@@ -314,7 +331,12 @@ impl Drainer {
         if !plan.dry_run {
             self.cordon_for_drain(&plan).await?;
         }
-        if plan.rolling {
+        if plan.rolling
+            && !moves
+                .roster
+                .as_ref()
+                .is_some_and(|roster| roster.has_logins())
+        {
             let (attached, panes) = self.detach_tmux_clients(plan.dry_run).await?;
             moves.ledger().attached = attached;
             for pane in &panes {
@@ -397,6 +419,10 @@ impl Drainer {
     ) -> Result<(), Failure> {
         let (programs, staying) = self.programs(plan, named).await?;
         send_all(to, Vec::from_iter(staying.into_iter().map(Progress::from))).await;
+        let local = Arc::new(blocking(LocalWork::find).await?);
+        let programs = self.without_parked(moves, programs, &local, to).await?;
+        let moving = programs.clone();
+        send_all(to, blocking(move || local.reports(&moving)).await?).await;
         let programs = unmovable::Destination::Nodes(self, moves)
             .settle_unmovable(plan, programs, to)
             .await;
@@ -432,7 +458,12 @@ impl Drainer {
     ) -> Result<(Vec<Program>, Vec<Drained>), Failure> {
         let (roles, named) = (self.node.roles().await?, named.to_vec());
         let (spare, rolling) = (plan.spare, plan.rolling);
-        blocking(move || find_programs(&roles.here(named), spare, rolling)).await
+        blocking(move || {
+            let here = roles.here(named);
+            let in_units = here.in_other_units().into_iter().map(stays_in_unit);
+            without_callers((here.programs(), in_units.collect()), spare, rolling)
+        })
+        .await
     }
 
     /// Reports the programs that can move to no node at all, before any other moves. Returns the others: those that are
@@ -465,14 +496,19 @@ impl Drainer {
 }
 
 /// See [`Drainer::programs`]. Blocks.
-fn find_programs(here: &Here, spare: u32, without_idle: bool) -> (Vec<Program>, Vec<Drained>) {
-    let all = here.programs().into_iter();
-    let all = all.filter(|p| !(without_idle && is_idle(p.pid)));
+fn without_callers(
+    (programs, staying): (Vec<Program>, Vec<Drained>),
+    spare: u32,
+    without_idle: bool,
+) -> (Vec<Program>, Vec<Drained>) {
+    let all = programs
+        .into_iter()
+        .filter(|p| !(without_idle && is_idle(p.pid)));
     let is_spared = |p: &Program| spare != 0 && proc::family(p.pid).contains(&spare);
     let (spared, others): (Vec<_>, Vec<_>) = all.partition(is_spared);
     let why = "the command that drains the node runs in it";
     let spared = spared.into_iter().map(|program| stays(program, why));
-    let staying = spared.chain(here.in_other_units().into_iter().map(stays_in_unit));
+    let staying = spared.chain(staying);
     let callers = only_callers(spare);
     (
         others,

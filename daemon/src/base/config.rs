@@ -114,8 +114,14 @@ pub struct Checkpoints {
     pub directory: PathBuf,
     /// What the images of one user may take; half of the disk if this is missing.
     pub quota_mib: Option<u64>,
-    /// Whether a machine without other nodes parks its programs at each shutdown.
+    /// Whether each shutdown parks the programs that the machine still runs.
     pub park_at_shutdown: bool,
+    /// Whether a park keeps ssh logins.
+    pub keep_logins: bool,
+    /// The services of the machine that a park keeps, although the boot would start them anew.
+    pub keep_services: Vec<String>,
+    /// The services that must not see the programs end that they have started for people.
+    pub spawners: Vec<String>,
 }
 
 impl Default for Checkpoints {
@@ -124,6 +130,9 @@ impl Default for Checkpoints {
             directory: "images".into(),
             quota_mib: None,
             park_at_shutdown: true,
+            keep_logins: true,
+            keep_services: Vec::new(),
+            spawners: vec!["jupyterhub".to_owned()],
         }
     }
 }

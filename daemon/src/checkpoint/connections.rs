@@ -131,7 +131,7 @@ pub(super) fn set_gate(store: &Store) {
     }
 }
 
-/// Shuts the gate early in a boot, before the network starts. It changes no file.
+/// Shuts the gate early in a boot, before the network starts, and keeps the IDs of parked sessions free. It changes no file.
 pub fn shut_gate_at_boot(config: &Config) {
     let store = Store::open(config.checkpoints.clone());
     let parked = store.heads().into_iter();
@@ -143,6 +143,7 @@ pub fn shut_gate_at_boot(config: &Config) {
     for waiting in all {
         waiting.shut_gate();
     }
+    super::units::sessions::skip_ids(&store);
 }
 
 /// Has the connections of a frozen program wait for its resume.

@@ -47,6 +47,9 @@ impl Dead<'_> {
             let dead = match old.file_kind() {
                 Some(FileKind::Own) => self.path_of(old.id.get()),
                 Some(FileKind::Directory) if is_listing || self.paths.contains(name) => Some(name),
+                Some(FileKind::Directory | FileKind::Regular) if self.summary.is_needless(name) => {
+                    Some(name)
+                }
                 _ => None,
             };
             let (file, name) = dead.map_or((*old, name), |path| (lost(old, path), path));

@@ -177,6 +177,9 @@ pub(super) struct Pinned {
     /// Empty if its opener could not read it.
     #[prost(bytes = "vec", tag = "4")]
     pub hash: Vec<u8>,
+    /// Whether its opener has given it to the user of the tree, as atd does. He opens it, with the groups of the opener.
+    #[prost(bool, tag = "5")]
+    pub is_given: bool,
 }
 
 /// A regular file that the processes had open.

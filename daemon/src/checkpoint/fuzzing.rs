@@ -16,6 +16,7 @@ use crate::transport::messages::checkpoint::Head;
 /// Panics if the bytes pass for the image of a machine that has not signed them, or leave files behind.
 pub(crate) fn run(data: &[u8]) {
     drop(decode_head(data));
+    drop(super::units::Units::parse(data));
     assert!(
         each_entry(data, &Head::default(), |_, entry| slots_of(&entry)
             .map(drop))

@@ -2,6 +2,9 @@
 
 //! What is to be stored.
 
+use std::sync::Arc;
+
+use super::units::{Unit, confinement};
 use crate::base::user::User;
 use crate::migration::intent::Intent;
 use crate::transport::messages::checkpoint::{Head, Purpose};
@@ -17,6 +20,9 @@ pub(super) struct Order {
     pub is_crossing: bool,
     /// In a park: the bytes that all images of its user may take.
     pub share: Option<u64>,
+    /// In a park: its services, and the first processes of the programs in this image.
+    pub units: Arc<[Unit]>,
+    pub programs: Vec<u32>,
     /// Has the purpose, and the ID if there is one already.
     pub head: Head,
 }
@@ -30,6 +36,8 @@ impl Order {
             is_dry: false,
             is_crossing: false,
             share: None,
+            units: Arc::default(),
+            programs: Vec::new(),
             head: Head {
                 purpose: purpose.into(),
                 ..Head::default()
@@ -41,7 +49,10 @@ impl Order {
         let intent = match self.head.purpose() {
             Purpose::Parked if self.is_crossing => Intent::EVICTION,
             _ if self.is_crossing => Intent::EDGE,
-            Purpose::Parked => Intent::PARK,
+            Purpose::Parked => Intent {
+                in_unit: confinement::unit_of(&self.units, self.roots[0]).is_some(),
+                ..Intent::PARK
+            },
             Purpose::Suspended => Intent::SUSPEND,
             _ => Intent {
                 takes_files: self.copies_files,

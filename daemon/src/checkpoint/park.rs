@@ -6,6 +6,7 @@ pub(super) mod barrier;
 mod queue;
 mod report;
 mod resume;
+pub(super) mod roster;
 pub(super) mod temporary;
 
 use std::sync::atomic::Ordering::SeqCst;

@@ -26,6 +26,7 @@ use super::pages::Batch;
 use super::reader::Reader;
 use super::records::Summary;
 use super::store::Claim;
+use super::units::{Units, confinement};
 use super::vet::{Identity, Vetted};
 use super::writer::Writer;
 use super::{Images, connections};
@@ -76,7 +77,10 @@ impl Recording<'_> {
                 other => drop(outcome(other)?),
             }
         }
-        let summary = Summary::of(&records)?;
+        let summary = Summary::of_user(&records, self.head.uid)?;
+        if let Some(unit) = confinement::unit_of(&self.order.units, self.head.pid) {
+            confinement::must_fit(unit, &summary.pids)?;
+        }
         self.admit(&summary)?;
         if self.order.is_crossing {
             self.admit_crossing(&summary, &records)?;
@@ -100,6 +104,13 @@ impl Recording<'_> {
             self.plan
                 .about("descriptors")
                 .tell(Fate::Lost, "its connections", [note]);
+        }
+        if self.plan.intent.returns {
+            let members = (self.head.uid, &summary.pids);
+            let notes = Units::write(self.claim, &self.order.units, &self.order.programs, members)?;
+            self.plan
+                .about("temporary_files")
+                .tell(Fate::Lost, "its runtime directory", notes);
         }
         let view = self.noting.view;
         let appenders = &self.images.appenders;
@@ -306,8 +317,11 @@ impl Recording<'_> {
         if !self.order.is_crossing {
             self.sync_files()?;
             self.detail.common = super::files::common::note(self.noting.view, &self.detail);
-            self.detail.mount_points =
-                mount_points::in_use(&unum_api::mounts::own()?, &self.detail.paths_in_use());
+            let all = unum_api::mounts::own()?;
+            let mentioned = mount_points::mentioned_on_fuse(&all, &summary.pids);
+            let mut used = self.detail.paths_in_use();
+            used.extend(mentioned.iter().map(Vec::as_slice));
+            self.detail.mount_points = mount_points::in_use(&all, &used);
         }
         self.noting.view.worker.must_be_alive()?;
         let mut head = std::mem::take(&mut self.head);

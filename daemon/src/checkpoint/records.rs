@@ -15,6 +15,7 @@ use zerocopy::FromBytes;
 use super::error::{Result, about_file, declined, shown};
 use super::format::Use;
 use super::openers::Openers;
+use crate::migration::logins::SESSIONS;
 use crate::migration::plan::{Fate, Plan};
 
 /// How many losses are named.
@@ -46,9 +47,11 @@ pub(super) struct Summary {
     /// All IDs of the processes. One with capabilities counts as root.
     pub uids: BTreeSet<u32>,
     pub gids: BTreeSet<u32>,
-    /// The real and the supplementary groups of those that belong to the first one's user.
+    /// The real and the supplementary groups of those that belong to the user of the tree.
     pub real_gids: BTreeSet<u32>,
     pub supplementary: BTreeSet<u32>,
+    /// The user of the tree: that of its first process, unless this is a wrapper.
+    pub user: u32,
     is_of_user: bool,
     pub openers: Openers,
     /// The files whose contents are not in the records.
@@ -92,7 +95,13 @@ pub(super) fn outputs(files: &Files<'_>) -> Vec<usize> {
 impl Summary {
     /// Refuses what no restart could make right.
     pub(super) fn of(bytes: &[u8]) -> Result<Self> {
+        Self::of_user(bytes, 0)
+    }
+
+    /// The same for the image of this user, whose first process may be a wrapper.
+    pub(super) fn of_user(bytes: &[u8], user: u32) -> Result<Self> {
         let mut this = Self {
+            user,
             is_plain: true,
             ..Self::default()
         };
@@ -169,8 +178,11 @@ impl Summary {
     fn note_process(&mut self, p: &ProcessRecord) -> u32 {
         if self.pids.is_empty() {
             self.first = *p;
+            if p.creds.uid != 0 {
+                self.user = p.creds.uid;
+            }
         }
-        let (c, first) = (&p.creds, &self.first.creds);
+        let c = &p.creds;
         self.uids.extend([
             c.uid,
             c.euid,
@@ -179,7 +191,7 @@ impl Summary {
             if c.cap_permitted == 0 { c.uid } else { 0 },
         ]);
         self.gids.extend([c.gid, c.egid, c.sgid, c.fsgid]);
-        self.is_of_user = c.euid == first.uid;
+        self.is_of_user = c.euid == self.user;
         self.real_gids.extend(self.is_of_user.then_some(c.gid));
         self.is_plain &= !self.is_mixed() && (c.uid == 0 || p.state.dumpable == 1);
         self.pids.insert(p.pid);
@@ -229,6 +241,18 @@ impl Summary {
         Ok(())
     }
 
+    /// Whether a wrapper does without the file of this name: the FIFO of a session that is made anew, or what it has inherited from
+    /// cron or atd.
+    pub(super) fn is_needless(&self, name: &[u8]) -> bool {
+        const INHERITED: [&[u8]; 3] = [
+            b"/run/atd.pid",
+            b"/run/crond.pid",
+            b"/var/spool/cron/atjobs",
+        ];
+        name.starts_with(SESSIONS.as_bytes())
+            || self.user != self.first.creds.uid && INHERITED.contains(&name)
+    }
+
     fn is_lost(&self, file: &File) -> bool {
         let numbers = [
             terminal_number(file.rdev_major.get(), file.rdev_minor.get()),
@@ -263,6 +287,7 @@ impl Summary {
                         }
                     }
                 }
+                _ if self.is_needless(name) => {}
                 Some(FileKind::Directory) => {
                     *self.directories.entry(name.to_vec()).or_default() |= file.pos.get() != 0;
                 }

@@ -15,7 +15,8 @@ use super::error::{Result, declined, no_image};
 use super::order::Order;
 use super::restart::is_keeper;
 use super::store::Claim;
-use super::{Images, new_id, on_thread, wait};
+use super::units::Units;
+use super::{Images, hooks, new_id, on_thread, wait};
 use crate::base::features::{self, Feature};
 use crate::base::user::User;
 use crate::membership::sites::loans;
@@ -244,7 +245,7 @@ impl Images {
                 )
             }
             Deed::Suspend => {
-                let mut head = self.take(order(Purpose::Suspended))?;
+                let mut head = self.suspend(order(Purpose::Suspended))?;
                 let barrier = self.must_host(self.home_of(&head), &[head.uid]).err();
                 head.notes
                     .extend(barrier.map(|e| format!("it cannot resume for now: {}", e.0)));
@@ -271,7 +272,11 @@ impl Images {
             Deed::Remove => {
                 let (claim, head) = self.get(user, ask, None)?;
                 super::connections::open_gate(&self.store, &claim.id);
+                let units = Units::read(&self.store, &claim.id).unwrap_or_default();
                 claim.remove()?;
+                if head.purpose() == Purpose::Parked {
+                    units.release(&self.units, &self.store);
+                }
                 self.drop_files(&head.files);
                 answer([head])
             }
@@ -287,6 +292,24 @@ impl Images {
             },
             Deed::Reserve => self.reserve_for(from, &ask.numbers).map(|()| answer([]))?,
         })
+    }
+
+    /// Stores a program and ends it, between its [`hooks`].
+    fn suspend(&self, order: Order) -> Result<Head> {
+        let (user, mut roots) = (order.user, order.roots.clone());
+        roots.retain(|pid| !order.is_dry && (user.is_admin || proc::belongs_to(*pid, user.uid)));
+        let failures = {
+            let _permit = self.enter(user)?;
+            hooks::freeze(&roots)
+        };
+        let taken = self.take(order);
+        for (uid, failure) in hooks::resume(&roots) {
+            tracing::warn!(uid, "{failure}");
+        }
+        let mut head = taken?;
+        head.notes
+            .extend(failures.into_iter().map(|failure| failure.1));
+        Ok(head)
     }
 
     /// The image of a request: that of this node, or a temporary copy of another node's or of a file.

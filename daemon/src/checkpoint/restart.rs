@@ -2,6 +2,8 @@
 
 //! Starts the processes of an image. Blocks.
 
+mod start;
+
 use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -9,28 +11,27 @@ use std::time::{Duration, Instant};
 
 use nix::time::ClockId;
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi::Reason;
 use unum_api::failure::{Cause, Failure};
 
 use super::admit::admit;
 use super::connections::open_gate;
 use super::error::{Result, damaged, declined, shown};
 use super::files::aside::Aside;
+use super::files::cgroup;
 use super::files::mount_points::must_be_mounted;
 use super::files::plan::Occasion;
 use super::files::rights::{self, Rights};
 use super::files::rules::settle;
-use super::files::{View, cgroup};
-use super::pages::new_tape;
-use super::play::Playing;
 use super::reader::Reader;
 use super::records::Summary;
 use super::rewrite::Changes;
 use super::store::{Claim, sha256};
-use super::{Images, lock, wait};
+use super::units::Units;
+use super::{Images, hooks, lock, wait};
 use crate::base::clock::now_ms;
 use crate::membership::sites::loans;
 use crate::migration::logins;
+use crate::migration::sessions::GuestMounts;
 use crate::migration::state::ports::in_use;
 use crate::module::failure;
 use crate::process::proc;
@@ -191,7 +192,10 @@ impl Images {
             return Err(declined("image-damaged", &head.trouble));
         }
         let mut image = Reader::open(claim, head)?;
-        rights::lower(&mut image.detail, &Summary::of(&image.records)?.first.creds);
+        rights::lower(
+            &mut image.detail,
+            &Summary::of_user(&image.records, head.uid)?.first.creds,
+        );
         self.admit_restart(head, &image.detail.request)?;
         let started = self.restart_opened(&image, head, ask, has_rival)?;
         let membership = self
@@ -225,8 +229,29 @@ impl Images {
             return Err(declined("image-busy", "this machine shuts down"));
         }
 
-        let (summary, mut request) = (Summary::of(&image.records)?, image.detail.request.clone());
-        if !ask.about.is_admin && summary.uids.iter().any(|uid| *uid != head.uid) {
+        let units = Units::read(&self.store, &image.claim.id)?;
+        if units.are_roots() && !head.is_once() && !ask.about.is_admin {
+            let text = "it would start a service of the machine again: ask an administrator";
+            return Err(declined("image-private", text));
+        }
+        let started = self.restart_into(&units, image, head, ask, has_rival);
+        self.here.incoming.lend(image.detail.request.token, None);
+        units.settle(&self.units, &self.store);
+        started
+    }
+
+    fn restart_into(
+        self: &Arc<Self>,
+        units: &Units,
+        image: &Reader<'_>,
+        head: &Head,
+        ask: &ImageRequest,
+        has_rival: bool,
+    ) -> Result<(Head, Option<Watched>)> {
+        let summary = Summary::of_user(&image.records, head.uid)?;
+        let mut request = image.detail.request.clone();
+        let may_resume = ask.about.is_admin || units.is_users && head.is_once();
+        if !may_resume && summary.uids.iter().any(|uid| *uid != head.uid) {
             return Err(declined(
                 "image-private",
                 "it has processes with other rights than yours: ask an administrator",
@@ -249,6 +274,8 @@ impl Images {
             .map(|id| format!("it has lost group {id}"))
             .collect();
         notes.extend(self.restore_files(head, &ask.files)?);
+        let prepare = || units.prepare(&self.units, &mut request);
+        let mounts = self.barrier.with_systemd(units.are_roots(), prepare)?;
         let mut changes = Changes {
             lost_groups,
             bounds,
@@ -270,7 +297,11 @@ impl Images {
             boot_ns: self.boot_ns(head),
             ..Occasion::default()
         };
-        let view = self.view_of(&request)?;
+        let mut view = self.view_of(&request)?;
+        if mounts.is_some() {
+            view.layout = GuestMounts::layout(mounts.as_ref());
+            self.here.incoming.lend(request.token, mounts);
+        }
         // After an outage, the client may take a name for that of a file which was set aside meanwhile.
         wait(self.here.module.expire_caches(view.worker.user.uid))
             .map_err(|e| failure(head.pid, e))?;
@@ -316,12 +347,41 @@ impl Images {
             .judge(image, &request, &prepared, &mut changes)
             .and_then(|()| view.trust(cgroup::reopen(&view, own, &request, &summary, &mut changes)))
             .map(|said| notes.extend(said))
-            .and_then(|()| self.start(image, head, &summary, &view, &changes, has_connections));
+            .and_then(|()| Self::records_for(image, head, &summary, &view, &changes))
+            .and_then(|records| {
+                self.start(
+                    image,
+                    head,
+                    (&records, &summary, &changes),
+                    units,
+                    has_connections,
+                )
+            });
         wait(self.here.incoming.settle(token));
         if image.may_run.get() {
             aside.keep();
         }
-        let first = started?;
+        for session in units.sessions().iter().filter(|_| started.is_ok()) {
+            let failure = session
+                .create()
+                .err()
+                .filter(|_| proc::is_alive(session.leader));
+            notes.extend(failure.map(|e| format!("its login has no session: {e}")));
+        }
+        if started.is_ok() && head.is_once() && !occasion.is_crossing {
+            let roots = request
+                .companions
+                .iter()
+                .map(|one| one.pid)
+                .chain([head.pid]);
+            notes.extend(
+                hooks::resume(&Vec::from_iter(roots))
+                    .into_iter()
+                    .map(|failure| failure.1),
+            );
+        }
+        let (first, said) = started?;
+        notes.extend(said);
         drop(turn);
         self.outdate(|other| other.id != head.id && summary.pids.contains(&other.pid));
         self.note_restarted(&summary.pids);
@@ -426,63 +486,6 @@ impl Images {
             }
         }
         Ok(())
-    }
-
-    fn start(
-        &self,
-        image: &Reader<'_>,
-        head: &Head,
-        summary: &Summary,
-        view: &View,
-        changes: &Changes,
-        has_connections: bool,
-    ) -> Result<Option<Watched>> {
-        let lookup = |path: &[u8], mask| {
-            view.at(path, (mask, head.made_ms), |path, (mask, made_ms)| {
-                super::watches::Watched::at(path, mask, made_ms)
-            })
-            .ok()
-        };
-        let records = view.trust(changes.apply(&image.records, summary, &lookup))?;
-        let (tape, theirs, buffers) = new_tape()?;
-        wait(self.here.module.play(
-            image.detail.request.token,
-            &summary.tokens,
-            has_connections,
-            theirs,
-        ))
-        .map_err(|e| failure(head.pid, e))?;
-        let mut playing = Playing::new(image, &changes.kept, &tape);
-        let place = || self.here.incoming.place_members(image.detail.request.token);
-        // If the module names no file, a connection may be what it cannot build. So the next attempt does without them.
-        playing.build(&records, buffers, place).inspect_err(|e| {
-            if matches!(&e.0, Failure::Refused(r) if r.reason == Reason::TargetRefused) {
-                open_gate(&self.store, &image.claim.id);
-            }
-        })?;
-        wait(self.here.incoming.note_built(head.pid));
-        self.barrier
-            .wait(&head.id, || match self.is_shutting_down.load(SeqCst) {
-                true => Err(declined("image-busy", "this machine shuts down")),
-                false => playing.postpone(),
-            })?;
-        // It may end at once. But until the commit, the module may look for it on the node that ran it last.
-        let early = Watched::open(head.pid).ok();
-        // That of an edge node is not in the store.
-        let is_once = head.is_once() && self.store.head(&image.claim.id).is_some();
-        if is_once {
-            image.claim.amend(mark_used)?;
-        }
-        image.may_run.set(true);
-        let committed = playing.commit();
-        open_gate(&self.store, &image.claim.id);
-        committed.inspect_err(|e| {
-            image.may_run.set(matches!(e.0, Failure::Unavailable(_)));
-            if is_once && !image.may_run.get() {
-                drop(image.claim.publish(head.clone()));
-            }
-        })?;
-        Ok(Watched::open(head.pid).ok().or(early))
     }
 
     /// Waits until a restarted program has ended, and logs its wait status: it has no parent that would. After

@@ -103,7 +103,7 @@ impl Changes {
                     if std::mem::replace(&mut pid, p.pid) == 0 {
                         self.add_files(out);
                     }
-                    is_user = p.creds.euid == summary.first.creds.uid;
+                    is_user = p.creds.euid == summary.user;
                 }
                 Kind::Groups if is_user => {
                     let left = body

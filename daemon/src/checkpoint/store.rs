@@ -7,6 +7,7 @@
 //! ID/index-N    what the pages mean
 //! ID/pages      a new version uses only slots that the last one does not
 //! ID/connections  what a parked program has behind the gate
+//! ID/units      the units and sessions into which a parked program returns
 //! ID/SHA256     a hard link to files/SHA256
 //! ```
 //!
@@ -37,6 +38,7 @@ pub(super) const PAGES: &str = "pages";
 pub(super) const CONNECTIONS: &str = "connections";
 /// The name of that file when the connections cannot go on any more.
 pub(super) const LOST_CONNECTIONS: &str = "connections.lost";
+pub(super) const UNITS: &str = "units";
 const FILES: &str = "files";
 /// The sticky bit marks a folder as made by this daemon, from the moment in which it exists.
 const OWN_MODE: u32 = 0o1700;
@@ -342,14 +344,22 @@ impl Drop for Claim {
         // The disk counts: a new head may be there although its sync has failed.
         let needed = match fs::read(self.path(HEAD)) {
             Ok(bytes) => decode_head(&bytes).ok().map(|head| {
-                let kept = [CONNECTIONS, LOST_CONNECTIONS].map(str::to_owned);
+                let kept = [CONNECTIONS, LOST_CONNECTIONS, UNITS].map(str::to_owned);
                 files_of(&head).into_iter().chain(kept).collect()
             }),
             Err(e) => (e.kind() == io::ErrorKind::NotFound && is_own).then(BTreeSet::new),
         };
         // No archive may bring these files.
         let is_written = |name: &str| {
-            is_part(name) || [CONNECTIONS, LOST_CONNECTIONS, "connections.new"].contains(&name)
+            is_part(name)
+                || [
+                    CONNECTIONS,
+                    LOST_CONNECTIONS,
+                    "connections.new",
+                    UNITS,
+                    "units.new",
+                ]
+                .contains(&name)
         };
         for name in names_in(&self.path("")).iter().filter(|name| {
             is_written(name) && needed.as_ref().is_some_and(|all| !all.contains(*name))

@@ -34,7 +34,7 @@ use crate::migration::state::Selection;
 use crate::migration::{directories, shared_mounts, tree_user};
 use crate::module::failure;
 use crate::module::tape::{Storing, Tape};
-use crate::process::proc;
+use crate::process::{proc, wrappers};
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::Head;
 use crate::worker::Worker;
@@ -114,11 +114,12 @@ impl Images {
     /// A program that is to end stands still afterwards.
     pub(super) fn take_without_ending(&self, mut order: Order) -> Result<Taken> {
         let (pid, _permit) = (order.roots[0], self.enter(order.user)?);
-        let uid = *proc::uids(pid).first().ok_or(Failure::NoProcess(pid))?;
+        let uid = wrappers::owner_of(pid).ok_or(Failure::NoProcess(pid))?;
         if !order.user.is_admin && !proc::belongs_to(pid, order.user.uid) {
             return Err(Failure::NotPermitted(pid).into());
         }
-        if !order.user.is_admin {
+        // A parked program returns into its service.
+        if !order.user.is_admin && !order.intent().returns {
             super::admit::must_be_free_of_service(pid, uid)?;
         }
         if order.head.id.is_empty() {
@@ -188,6 +189,7 @@ impl Images {
             devices: &shared_mounts::devices(),
             has_names: false,
             is_same_machine: false,
+            in_unit: false,
         };
         self.here
             .module
@@ -214,6 +216,7 @@ impl Images {
             devices: &devices,
             has_names: false,
             is_same_machine: false,
+            in_unit: order.intent().in_unit,
         };
         wait(self.here.module.store(what, None)).map_err(|e| failure(pid, e))?;
         let companions = Companions::new(&order.roots[1..]).ok_or_else(|| {
@@ -228,7 +231,10 @@ impl Images {
         request.token = what.token;
         what.is_same_machine = may_connect;
         what.has_names = !plan.directions.new_names.is_empty();
-        let view = self.view_of(&request)?;
+        let mut view = self.view_of(&request)?;
+        if what.in_unit {
+            view.layout = GuestMounts::layout(Some(&GuestMounts::of_unit(pid)?));
+        }
         let needs = request.needs.clone().unwrap_or_default();
         // What no restart could do must fail while the program lives.
         crate::migration::cgroup_filters::must_have(own, order.head.uid, &needs.filters)?;

@@ -46,25 +46,33 @@ struct Subject {
 
 /// Finds the program of a process, or else reports why a reboot ends the process. Blocks.
 fn find(here: &Here, pid: u32) -> Result<Subject, Box<Drained>> {
-    let above = proc::ancestors(pid);
-    let mut of_user = here.programs();
-    let Some(program) = of_user.iter().find(|p| above.contains(&p.pid)).cloned() else {
+    find_among(here.programs(), pid, || {
+        let above = proc::ancestors(pid);
         let mut in_units = here.in_other_units().into_iter();
-        return Err(Box::new(
-            match in_units.find(|one| above.contains(&one.0.pid)) {
-                Some(one) => stays_in_unit(one),
-                None => Drained {
-                    why: "it is part of the system or of a login".to_owned(),
-                    ..describe(pid)
-                },
-            },
-        ));
+        in_units
+            .find(|one| above.contains(&one.0.pid))
+            .map(stays_in_unit)
+    })
+}
+
+/// The same with a list of programs. `in_unit` may know why the process is in none.
+fn find_among(
+    mut of_user: Vec<Program>,
+    pid: u32,
+    in_unit: impl FnOnce() -> Option<Drained>,
+) -> Result<Subject, Box<Drained>> {
+    let above = proc::ancestors(pid);
+    let Some(program) = of_user.iter().find(|p| above.contains(&p.pid)).cloned() else {
+        return Err(Box::new(in_unit().unwrap_or_else(|| Drained {
+            why: "it is part of the system or of a login".to_owned(),
+            ..describe(pid)
+        })));
     };
     of_user.retain(|other| other.uid == program.uid && !is_idle(other.pid));
     if !of_user.contains(&program) {
         return Err(Box::new(stays(
             program,
-            "a login in which nothing runs ends with its connection",
+            "nothing runs in this login: it lasts only if a park keeps its connection",
         )));
     }
     Ok(Subject { program, of_user })
@@ -77,7 +85,16 @@ fn unavailable(text: &str) -> Failure {
 /// Checks that the user may ask about a process of this machine. Returns its program, or sends the answer.
 async fn subject(roles: Roles, about: About, to: &ToCaller) -> Result<Option<Subject>, Failure> {
     about.must_be_permitted()?;
-    match blocking(move || find(&roles.here(Vec::new()), about.pid)).await? {
+    let found = blocking(move || find(&roles.here(Vec::new()), about.pid)).await?;
+    permitted(found, about, to).await
+}
+
+async fn permitted(
+    found: Result<Subject, Box<Drained>>,
+    about: About,
+    to: &ToCaller,
+) -> Result<Option<Subject>, Failure> {
+    match found {
         Ok(subject) => {
             About::new(subject.program.pid, about.user, false)
                 .must_be_permitted()
@@ -127,13 +144,32 @@ pub(crate) async fn of_park(
         features::require(Feature::Checkpoints)?;
     }
     limited(about, move |to| async move {
-        let Some(Subject { program, of_user }) = subject(Roles::default(), about, &to).await?
-        else {
+        about.must_be_permitted()?;
+        let this = Arc::clone(&images);
+        let look = move || {
+            let above = proc::ancestors(about.pid);
+            let here = Roles::default().here(Vec::new());
+            let first = here
+                .programs()
+                .into_iter()
+                .find(|program| above.contains(&program.pid));
+            let uid = first.map_or_else(|| describe(about.pid).uid, |program| program.uid);
+            let mut roster = this.roster(here, Some(uid));
+            let staying = roster.staying.iter().find(|one| above.contains(&one.pid));
+            let found = match staying {
+                Some(report) => Err(Box::new(report.clone())),
+                None => find_among(roster.programs.clone(), about.pid, || None),
+            };
+            roster.leave_logins();
+            (Arc::new(roster), found)
+        };
+        let (roster, found) = blocking(look).await?;
+        let Some(Subject { program, of_user }) = permitted(found, about, &to).await? else {
             return Ok(());
         };
         let root = program.pid;
         let convoy = images.parked_with(root, of_user).await?;
-        images.park(about.user, convoy, true, &to).await?;
+        images.park(about.user, (roster, convoy), true, &to).await?;
         if asker.is_some_and(|asker| proc::ancestors(asker).contains(&root)) {
             let text = "this command runs in that program, so its own connection counts as a loss";
             send_all(&to, [warns(text.to_owned())]).await;

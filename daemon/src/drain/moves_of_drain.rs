@@ -44,8 +44,8 @@ pub(super) struct Moves {
     pub(super) dry_run: bool,
     /// A program stays rather than lose something.
     pub(super) strict: bool,
-    /// A program is parked rather than lose something by its move, because this node comes back at once.
-    pub(super) may_park: bool,
+    /// What can be parked, if that is better than to lose something by a move.
+    pub(super) roster: Option<std::sync::Arc<crate::checkpoint::Roster>>,
     /// The first processes of the programs that stay for that reason.
     pub(super) parked: tokio::sync::Mutex<Vec<u32>>,
     /// When no other move begins.
@@ -72,7 +72,7 @@ impl Moves {
             user,
             dry_run,
             strict,
-            may_park: false,
+            roster: None,
             parked: tokio::sync::Mutex::default(),
             until,
             mappers: OnceCell::new(),

@@ -13,15 +13,20 @@ use tokio::time::timeout;
 use unum_api::admin::NOT_SAFE;
 use unum_api::failure::Failure;
 
+use super::local_directories::LocalWork;
 use super::moves_of_drain::{Deadline, Moves};
 use super::unmovable::Destination;
-use super::{Drainer, NEXT_KERNEL, Plan, find_programs};
+use super::{Drainer, NEXT_KERNEL, Plan, without_callers};
 use crate::base::next_kernel;
-use crate::base::priority::like_caller;
+use crate::base::priority::{inherited, like_caller};
 use crate::base::user::User;
-use crate::checkpoint::Images;
+use crate::checkpoint::{Images, Roster, hooks};
+use crate::migration::companions::convoys;
 use crate::migration::plan::Plan as MovePlan;
-use crate::placement::reports::{Reports, ToCaller, reporting, send_all, warns};
+use crate::placement::reports::{
+    Reports, ToCaller, reporting, send_all, stays_for, warns, warns_user,
+};
+use crate::process::bonds::Tables;
 use crate::process::object::{Object, Protocol};
 use crate::process::programs::Program;
 use crate::this_node::blocking;
@@ -38,7 +43,8 @@ pub(crate) fn park_all(images: Arc<Images>, plan: Plan) -> Reports {
     reporting(|to| async move {
         if plan.strict {
             let images = &images;
-            let dry_run = |dry, to| async move { park_here(images, &dry, &to).await };
+            let dry_run =
+                |dry, to| async move { park_here(images, Roles::default(), &dry, &to).await };
             let refusal = "nothing is parked, because a reboot would do harm";
             plan.must_be_safe(dry_run, refusal.to_owned(), &to).await?;
             if plan.dry_run {
@@ -46,18 +52,28 @@ pub(crate) fn park_all(images: Arc<Images>, plan: Plan) -> Reports {
             }
         }
         if plan.dry_run {
-            return park_here(&images, &plan, &to).await;
+            return park_here(&images, Roles::default(), &plan, &to).await;
         }
         let (images, plan) = (&images, &plan);
-        let work = |to| async move { park_here(images, plan, &to).await };
+        let work = |to| async move { park_here(images, Roles::default(), plan, &to).await };
         images.keeping_reports(&to, work).await
     })
 }
 
-async fn park_here(images: &Arc<Images>, plan: &Plan, to: &ToCaller) -> Result<(), Failure> {
-    let spare = plan.spare;
-    let (programs, staying) =
-        blocking(move || find_programs(&Roles::default().here(Vec::new()), spare, true)).await?;
+/// Parks the programs that run on this machine, whose processes have these `roles`.
+pub(super) async fn park_here(
+    images: &Arc<Images>,
+    roles: Roles,
+    plan: &Plan,
+    to: &ToCaller,
+) -> Result<(), Failure> {
+    let (spare, this) = (plan.spare, Arc::clone(images));
+    let (roster, (programs, staying)) = blocking(inherited(move || {
+        let roster = this.roster(roles.here(Vec::new()), None);
+        let all = (roster.programs.clone(), roster.staying.clone());
+        (roster, without_callers(all, spare, true))
+    }))
+    .await?;
     send_all(
         to,
         staying.into_iter().map(Progress::from).collect::<Vec<_>>(),
@@ -66,7 +82,7 @@ async fn park_here(images: &Arc<Images>, plan: &Plan, to: &ToCaller) -> Result<(
     if !programs.is_empty() {
         warn_of_next_kernel(to).await?;
     }
-    park(images, plan, programs, to).await
+    park(images, plan, Arc::new(roster), programs, to).await
 }
 
 /// Warns if parked programs would not resume after a reboot.
@@ -125,13 +141,37 @@ async fn settle_unmovable(
 async fn park(
     images: &Arc<Images>,
     plan: &Plan,
+    roster: Arc<Roster>,
     mut programs: Vec<Program>,
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    if plan.end_unmovable {
-        programs = settle_unmovable(images, plan, programs, to).await;
+    let run_hooks = async |how: fn(&[u32]) -> Vec<(u32, String)>, roots: Vec<u32>| {
+        let failures = blocking(inherited(move || how(&roots)))
+            .await
+            .unwrap_or_default();
+        let warning = |(uid, text)| warns_user(uid, format!("user {uid}: {text}"));
+        send_all(to, Vec::from_iter(failures.into_iter().map(warning))).await;
+    };
+    let mut hooked = Vec::new();
+    match plan.dry_run {
+        true => {
+            let (images, roster) = (Arc::clone(images), Arc::clone(&roster));
+            send_all(to, blocking(move || images.advice(&roster)).await?).await;
+        }
+        false => hooked.extend(programs.iter().map(|program| program.pid)),
     }
-    images.park(User::ROOT, programs, plan.dry_run, to).await
+    run_hooks(hooks::freeze, hooked.clone()).await;
+    if plan.end_unmovable {
+        let (hardened, others): (Vec<_>, _) = programs
+            .into_iter()
+            .partition(|one| roster.is_hardened(one));
+        programs = [hardened, settle_unmovable(images, plan, others, to).await].concat();
+    }
+    let parked = images
+        .park(User::ROOT, (roster, programs), plan.dry_run, to)
+        .await;
+    run_hooks(hooks::resume, hooked).await;
+    parked
 }
 
 /// Whether a park keeps a thing that a move would lose: what is on the local disks, and connections to other machines.
@@ -161,9 +201,70 @@ impl Drainer {
         convoy: &[Program],
         plan: &MovePlan,
     ) -> bool {
-        if !moves.may_park || !plan.losses().iter().any(outlasts_park) {
-            return false;
+        plan.losses().iter().any(outlasts_park) && self.reserve_park(moves, convoy).await
+    }
+
+    /// What a park would store of this node now.
+    pub(super) async fn roster(&self) -> Result<Arc<Roster>, Failure> {
+        let (roles, images) = (self.node.roles().await?, Arc::clone(&self.images));
+        blocking(inherited(move || {
+            Arc::new(images.roster(roles.here(Vec::new()), None))
+        }))
+        .await
+    }
+
+    /// Reports the programs as staying that have a login, a unit or local work which only a park keeps, and those that belong
+    /// together with them. Returns the others.
+    pub(super) async fn without_parked(
+        &self,
+        moves: &Moves,
+        mut programs: Vec<Program>,
+        local: &Arc<LocalWork>,
+        to: &ToCaller,
+    ) -> Result<Vec<Program>, Failure> {
+        let Some(roster) = moves.roster.clone() else {
+            return Ok(programs);
+        };
+        let (mut all, local) = (programs.clone(), Arc::clone(local));
+        let find = move || {
+            let wrappers = roster.wrappers_of(&all);
+            all.extend(wrappers.iter().cloned());
+            let is_tied = |one: &Program| {
+                wrappers.contains(one) || roster.keeps_unit_of(one) || local.used_by(one).is_some()
+            };
+            let none = BTreeSet::new();
+            let groups = convoys(&Tables::read(), all, &none, &none).into_iter();
+            let groups = groups.filter(|group| group.iter().any(|one| is_tied(&one.0)));
+            let groups = groups.map(|group| group.into_iter().map(|one| one.0));
+            Vec::from_iter(
+                groups.map(|group| Vec::from_iter(group.filter(|one| !wrappers.contains(one)))),
+            )
+        };
+        let why = Failure::declined(
+            BETTER_PARKED,
+            "a move would lose its login, its unit or its local files",
+        );
+        let mut parked = BTreeSet::new();
+        for convoy in blocking(find).await? {
+            if self.reserve_park(moves, &convoy).await {
+                parked.extend(convoy.iter().map(|program| program.pid));
+                send_all(
+                    to,
+                    Vec::from_iter(convoy.into_iter().map(|one| stays_for(one, &why).into())),
+                )
+                .await;
+            }
         }
+        programs.retain(|program| !parked.contains(&program.pid));
+        Ok(programs)
+    }
+
+    /// Whether these programs can be parked. If so, they count against the room on the disk.
+    async fn reserve_park(&self, moves: &Moves, convoy: &[Program]) -> bool {
+        let has_all = |roster: &Arc<Roster>| convoy.iter().all(|program| roster.has(program.pid));
+        let Some(roster) = moves.roster.as_ref().filter(|roster| has_all(roster)) else {
+            return false;
+        };
         // The disk needs room for all of them.
         let mut parked = moves.parked.lock().await;
         let roots = Vec::from_iter(
@@ -173,7 +274,7 @@ impl Drainer {
                 .chain(convoy.iter().map(|program| program.pid)),
         );
         let mut is_better = true;
-        for program in convoy {
+        for program in convoy.iter().filter(|one| !roster.is_hardened(one)) {
             is_better = is_better && self.images.foresee_park(program, &[], &roots).await.is_ok();
         }
         if is_better {
@@ -197,7 +298,7 @@ impl Drainer {
             return Box::pin(self.drain_once(user, plan, until, to)).await;
         }
         if self.node.peers().is_empty() {
-            return park_here(&self.images, &plan, to).await;
+            return park_here(&self.images, Roles::default(), &plan, to).await;
         }
         let ((sender, mut reports), mut staying) =
             (mpsc::channel::<Result<Progress, Failure>>(1), Vec::new());
@@ -221,11 +322,21 @@ impl Drainer {
             .as_ref()
             .err()
             .is_none_or(|f| f.declined_as() == Some(NOT_SAFE));
-        if has_moved && !staying.is_empty() {
-            let (mut programs, _) = self.programs(&plan, &[]).await?;
+        if has_moved && (plan.may_park() || !staying.is_empty()) {
+            let mut roster = self.roster().await?;
+            if !plan.may_park() {
+                Arc::make_mut(&mut roster).leave_logins();
+            }
+            let (all, spare) = (roster.programs.clone(), plan.spare);
+            let (mut programs, _) =
+                blocking(move || without_callers((all, Vec::new()), spare, false)).await?;
             let pids: BTreeSet<_> = staying.iter().map(|p| p.pid).collect();
-            programs.retain(|program| program.service.is_none() && pids.contains(&program.pid));
-            staying.retain(|p| programs.iter().all(|program| program.pid != p.pid));
+            // A drain does not report a service of the machine that it leaves alone.
+            programs.retain(|program| {
+                pids.contains(&program.pid) || plan.may_park() && roster.is_named(program)
+            });
+            let parked = BTreeSet::from_iter(programs.iter().map(|program| program.pid));
+            staying.retain(|p| !parked.contains(&p.pid));
             // Nothing is ended after the deadline, or when an uncordon has cancelled the drain.
             let is_wanted = plan.dry_run
                 || self.must_be_cordoned().is_ok()
@@ -234,7 +345,7 @@ impl Drainer {
                 end_unmovable: plan.end_unmovable && is_wanted,
                 ..plan
             };
-            park(&self.images, &plan, programs, to).await?;
+            park(&self.images, &plan, roster, programs, to).await?;
         }
         send_all(
             to,

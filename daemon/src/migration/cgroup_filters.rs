@@ -19,7 +19,7 @@ use unum_api::failure::Failure;
 
 use super::user_scope::{CGROUPS, has_ended, users_are_limited};
 use crate::base::command;
-use crate::process::proc;
+use crate::process::{proc, wrappers};
 use crate::sys;
 
 /// The attach types of Linux are below this number.
@@ -172,9 +172,7 @@ fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
 /// # Errors
 /// A refusal, if one of them would be less confined on any other node.
 pub fn needed_by(pids: &[u32]) -> Result<Vec<String>, Failure> {
-    let uid = pids
-        .first()
-        .and_then(|root| proc::uids(*root).first().copied());
+    let uid = pids.first().and_then(|root| wrappers::owner_of(*root));
     let (mut seen, mut needed) = (BTreeSet::new(), BTreeSet::new());
     for &pid in pids {
         let cgroup = proc::cgroup(pid);

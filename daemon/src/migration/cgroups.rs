@@ -11,6 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use prost::Message;
 use twox_hash::XxHash3_128;
 
+pub(crate) use self::create::join;
 use crate::base::machine;
 use crate::migration::plan::counters::number;
 use crate::process::cgroup_limits::{

@@ -37,6 +37,8 @@ pub(crate) struct Intent {
     pub leaves_listeners: bool,
     /// Whether the processes go on on this machine, and only once. Then they can keep their connections to other machines.
     pub returns: bool,
+    /// Whether they return into a unit that confines them as now, by its mounts and by the filters of its cgroup.
+    pub in_unit: bool,
     pub accepts: Accepts,
 }
 
@@ -47,6 +49,7 @@ impl Intent {
         takes_files: false,
         leaves_listeners: false,
         returns: false,
+        in_unit: false,
         accepts: Accepts::Losses,
     };
     pub(crate) const BALANCE: Self = Self {

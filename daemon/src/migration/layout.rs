@@ -30,6 +30,11 @@ impl Layout {
         Self { own, common: None }
     }
 
+    /// The places that only this program has, such as the `/tmp` of a hardened unit.
+    pub(crate) fn private_places(&self) -> &[PathBuf] {
+        self.own.as_ref().map_or(&[], |own| &own.1)
+    }
+
     /// Where the calling process finds what the program has at `path`.
     pub fn place(&self, path: &[u8]) -> PathBuf {
         let path = proc::path(path);

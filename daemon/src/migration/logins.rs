@@ -32,7 +32,7 @@ use crate::process::service::Unit;
 use crate::process::{orphans, proc};
 
 /// Where logind describes each session.
-const SESSIONS: &str = "/run/systemd/sessions";
+pub(crate) const SESSIONS: &str = "/run/systemd/sessions";
 /// What logind shows as the service of these sessions.
 const SERVICE: &str = "unum";
 /// A link to sleep(1), which gives the process of a session its name.
@@ -145,7 +145,7 @@ fn in_scope_of_manager(uid: u32) -> Option<u32> {
 }
 
 /// Notes that a user needs his session for as long as a process lives.
-pub(super) fn note(uid: u32, pid: u32) {
+pub(crate) fn note(uid: u32, pid: u32) {
     let noted = fs::create_dir_all(LEFT).and_then(|()| fs::write(note_of((uid, pid)), ""));
     if let Err(e) = noted {
         tracing::warn!("cannot write to {LEFT}: {e}");
@@ -301,32 +301,66 @@ fn start_leader(input: UnixStream) -> io::Result<(u32, Unconfirmed)> {
     Ok((child.id(), Unconfirmed(Some(child))))
 }
 
+/// What logind is told about a session without a desktop or a seat.
+#[derive(Debug, Default)]
+pub(crate) struct NewSession<'a> {
+    pub service: &'a str,
+    pub kind: &'a str,
+    pub class: &'a str,
+    pub terminal: &'a str,
+    pub is_remote: bool,
+    pub host: &'a str,
+}
+
+impl NewSession<'_> {
+    /// Makes it around the process `leader`. Returns the FIFO whose closing ends it.
+    pub(crate) async fn create(
+        &self,
+        uid: u32,
+        leader: u32,
+        within: Duration,
+    ) -> zbus::Result<OwnedFd> {
+        type Created = (
+            String,
+            OwnedObjectPath,
+            String,
+            zvariant::OwnedFd,
+            u32,
+            String,
+            u32,
+            bool,
+        );
+        let Self {
+            service,
+            kind,
+            class,
+            terminal,
+            is_remote,
+            host,
+        } = *self;
+        let properties = Vec::<(&str, Value<'_>)>::new();
+        let request = (
+            uid, leader, service, kind, class, "", "", 0_u32, terminal, "", is_remote, "", host,
+            properties,
+        );
+        let answer = call_within("CreateSession", &request, within).await?;
+        let (_, _, _, fifo, ..): Created = answer.body().deserialize()?;
+        Ok(fifo.into())
+    }
+}
+
 /// Makes a session. Afterwards `/run/user/UID` exists.
 async fn create(uid: u32) -> zbus::Result<()> {
-    type Created = (
-        String,
-        OwnedObjectPath,
-        String,
-        zvariant::OwnedFd,
-        u32,
-        String,
-        u32,
-        bool,
-    );
     let (to_leader, input) = UnixStream::pair()?;
     let started = spawn_blocking(move || start_leader(input)).await;
     let (pid, mut leader) = started.map_err(io::Error::other)??;
-    // It has no desktop, seat, console, terminal or display, and is not remote.
-    let (kind, class, properties) = (
-        "unspecified",
-        "background-light",
-        Vec::<(&str, Value<'_>)>::new(),
-    );
-    let request = (
-        uid, pid, SERVICE, kind, class, "", "", 0_u32, "", "", false, "", "", properties,
-    );
-    let answer = call("CreateSession", &request).await?;
-    let (_, _, _, fifo, ..): Created = answer.body().deserialize()?;
+    let session = NewSession {
+        service: SERVICE,
+        kind: "unspecified",
+        class: "background-light",
+        ..NewSession::default()
+    };
+    let fifo = session.create(uid, pid, ANSWER_IN).await?;
     // When this FIFO is closed, logind takes that for a logout. It stays open in the leader's input.
     sendmsg::<()>(
         to_leader.as_raw_fd(),
@@ -383,6 +417,13 @@ pub(crate) async fn call<B>(method: &str, body: &B) -> zbus::Result<zbus::Messag
 where
     B: serde::Serialize + DynamicType + Sync,
 {
+    call_within(method, body, ANSWER_IN).await
+}
+
+async fn call_within<B>(method: &str, body: &B, within: Duration) -> zbus::Result<zbus::Message>
+where
+    B: serde::Serialize + DynamicType + Sync,
+{
     let ask = async {
         let (name, path) = ("org.freedesktop.login1", "/org/freedesktop/login1");
         let interface = "org.freedesktop.login1.Manager";
@@ -390,7 +431,7 @@ where
         bus.call_method(Some(name), path, Some(interface), method, body)
             .await
     };
-    timeout(ANSWER_IN, ask).await.map_err(io::Error::from)?
+    timeout(within, ask).await.map_err(io::Error::from)?
 }
 
 #[cfg(test)]

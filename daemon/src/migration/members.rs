@@ -37,6 +37,7 @@ fn check(
 ) -> Result<(Owner, Option<OtherUsers>), Failure> {
     let root = pids.first().copied().unwrap_or_default();
     let mut all = proc::owner(root).ok_or(Failure::NoProcess(root))?;
+    all.uids = tree_user::uids(root);
     if let Some(main) = anchor::main_of(root) {
         let text = format!("it only stands for process {main}: move that one");
         return Err(Failure::Unavailable(text));
@@ -55,7 +56,7 @@ fn check(
         let Some(one) = proc::owner(pid).filter(|_| proc::is_alive(pid)) else {
             continue;
         };
-        if other_users::differs(&one.uids, &all.uids) {
+        if other_users::differs(&tree_user::uids(pid), &all.uids) {
             if !is_admin {
                 let text = "it belongs to another user, so only an administrator may move it";
                 return Err(Failure::of_member(Reason::Rights, pid, text));

@@ -17,10 +17,10 @@ use crate::base::accounts::among;
 use crate::base::guest_policy::Policy;
 use crate::migration::layout::Layout;
 use crate::migration::plan::paths;
-use crate::migration::{directories, shared_mounts};
+use crate::migration::{directories, shared_mounts, tree_user};
 use crate::module::Kmod;
 use crate::process::idle_login::SHELLS;
-use crate::process::{mounts, proc, ties};
+use crate::process::{mounts, proc, ties, wrappers};
 use crate::sys::FileUser;
 use crate::this_node::blocking;
 use crate::transport::messages::MAX_DIRS;
@@ -40,11 +40,11 @@ pub fn differs(uids: &[u32], first: &[u32]) -> bool {
 pub fn without(pids: &[u32]) -> Vec<u32> {
     let first = pids
         .first()
-        .map(|pid| proc::acts_as(*pid))
+        .map(|pid| tree_user::uids(*pid))
         .unwrap_or_default();
     pids.iter()
         .copied()
-        .filter(|pid| !differs(&proc::acts_as(*pid), &first))
+        .filter(|pid| !differs(&proc::acts_as(*pid), &first) && wrappers::child_of(*pid).is_none())
         .collect()
 }
 
@@ -94,8 +94,8 @@ pub fn add(
             all.directories.push(one);
         }
     }
-    all.shells
-        .extend(SHELLS.contains(&proc::comm(pid).as_str()).then_some(pid));
+    let is_shell = !is_parked && SHELLS.contains(&proc::comm(pid).as_str());
+    all.shells.extend(is_shell.then_some(pid));
     Ok(())
 }
 
@@ -110,7 +110,7 @@ pub async fn with_logins(
     is_parked: bool,
 ) -> Result<Option<OtherUsers>, Failure> {
     let look = move || {
-        let is_roots = |pid: &&u32| proc::uids(**pid).first() == Some(&0);
+        let is_roots = |pid: &&u32| tree_user::uids(**pid).first() == Some(&0);
         let Some(&root) = pids.first().filter(is_roots) else {
             return Ok(all);
         };

@@ -118,6 +118,30 @@ pub struct GuestMounts {
 }
 
 impl GuestMounts {
+    /// Those of a process in a hardened unit, which may have temporary directories of its own. Blocks.
+    ///
+    /// # Errors
+    /// When it has ended.
+    pub fn of_unit(pid: u32) -> io::Result<Self> {
+        let id = |path: PathBuf| fs::metadata(path).map(|top| (top.dev(), top.ino())).ok();
+        let is_own =
+            |name: &&str| id(proc::living(pid).join(format!("root{name}"))) != id(name.into());
+        let mounts = Arc::new(Mounts {
+            namespace: File::open(proc::living(pid).join("ns/mnt"))?.into(),
+            root: Arc::new(File::open(proc::living(pid).join("root"))?),
+            bound: ["/tmp", "/var/tmp"]
+                .into_iter()
+                .filter(is_own)
+                .map(PathBuf::from)
+                .collect(),
+            tmp: None,
+        });
+        Ok(Self {
+            mounts,
+            common: None,
+        })
+    }
+
     /// The mount namespace.
     pub fn namespace(&self) -> &OwnedFd {
         &self.mounts.namespace

@@ -56,6 +56,8 @@ pub struct IncomingMigrations {
     sessions: Arc<Sessions>,
     expected: Mutex<Expected>,
     unplaced: limits::Unplaced,
+    /// The mounts for restarts into units, by their tokens.
+    lent: Mutex<std::collections::BTreeMap<u64, GuestMounts>>,
     reservations: Reservations,
     policy: RwLock<Policy>,
     cordoned: AtomicBool,
@@ -79,6 +81,7 @@ impl IncomingMigrations {
             sessions: Arc::default(),
             expected: Mutex::default(),
             unplaced: Mutex::default(),
+            lent: Mutex::default(),
             policy: RwLock::default(),
             cordoned: AtomicBool::default(),
             fenced: AtomicBool::default(),
@@ -87,6 +90,13 @@ impl IncomingMigrations {
 
     fn expected(&self) -> MutexGuard<'_, Expected> {
         self.expected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gives the restart with this token these mounts in place of those that it asks for, or ends that.
+    pub(crate) fn lend(&self, token: u64, mounts: Option<GuestMounts>) {
+        let mut lent = self.lent.lock().unwrap_or_else(PoisonError::into_inner);
+        lent.remove(&token);
+        lent.extend(mounts.map(|mounts| (token, mounts)));
     }
 
     /// Prepares for the process that `from` announces.
@@ -156,7 +166,7 @@ impl IncomingMigrations {
         }
         let record = records.iter().find(|r| r.pid.get() == pid);
         let stub = self.admit(pid, (from, home), record)?;
-        let companions = self
+        let mut companions = self
             .admit_companions(
                 &companions,
                 (from, home, stub),
@@ -167,7 +177,19 @@ impl IncomingMigrations {
             .await?;
         // Deputies that wait here have their mounts.
         let own_root = (!stub && is_apart(pid)).then(|| proc::living(pid).join("root"));
-        let guest_mounts = self.mounts_for(pid, stub, session, &user).await?;
+        let mut guest_mounts = self.mounts_for(pid, stub, session, &user).await?;
+        let lent = self
+            .lent
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&token)
+            .cloned();
+        if lent.is_some() && from == self.own {
+            for one in &mut companions {
+                one.mounts.clone_from(&lent);
+            }
+            guest_mounts = lent;
+        }
         let network = match address.filter(|_| stub) {
             Some(address) => self.network_with(address.into(), is_rehearsal).await?,
             None => None,

@@ -6,7 +6,7 @@
 use ssi::image::NO_GROUP;
 
 use crate::base::command;
-use crate::process::proc;
+use crate::process::{proc, wrappers};
 use crate::sys::FileUser;
 use crate::transport::messages::Prepare;
 use crate::transport::messages::plan::OtherUsers;
@@ -15,6 +15,12 @@ use crate::transport::messages::plan::OtherUsers;
 pub fn raised(uids: &[u32]) -> Option<u32> {
     let real = *uids.first()?;
     (real != 0 && uids.iter().any(|uid| *uid != real)).then_some(real)
+}
+
+/// The UIDs that the first process of a tree [acts as](proc::acts_as). A wrapper counts as a set-user-ID program of its user. Blocks.
+pub fn uids(pid: u32) -> Vec<u32> {
+    let user = wrappers::user_of(pid).into_iter();
+    user.chain(proc::acts_as(pid)).collect()
 }
 
 /// The rights of an account. It has no groups if it cannot be looked up. Blocks.
@@ -28,7 +34,7 @@ pub fn account(uid: u32) -> FileUser {
 
 /// The user of the tree whose first process is `pid`. A program like sudo has changed its groups. Blocks.
 pub fn of(pid: u32) -> Option<FileUser> {
-    raised(&proc::acts_as(pid))
+    raised(&uids(pid))
         .map(account)
         .or_else(|| proc::file_user(pid))
 }

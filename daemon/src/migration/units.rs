@@ -91,7 +91,7 @@ pub(crate) fn having_taken(service: &Service, main: u32) -> Option<UnitFile> {
 }
 
 /// Moves the living processes that `list` names from one cgroup to another.
-fn transfer(
+pub(crate) fn transfer(
     list: impl Fn() -> Vec<u32>,
     is_source: impl Fn(&str) -> bool,
     to: &str,

@@ -47,6 +47,8 @@ pub struct Storing<'a> {
     pub has_names: bool,
     /// Whether the image has the connections to other machines.
     pub is_same_machine: bool,
+    /// Whether it may have the confinement of a unit.
+    pub in_unit: bool,
 }
 
 impl Tape {
@@ -172,6 +174,7 @@ impl Kmod {
                 .into_iter()
                 .chain(what.has_names.then_some(Attr::Pause))
                 .chain(what.is_same_machine.then_some(Attr::SameMachine))
+                .chain(what.in_unit.then_some(Attr::InUnit))
             {
                 w.bytes(attr, &[])?;
             }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Finds the programs that belong together: they share a pipe, a connection, or a file that one of them writes or locks.
+//! Finds the programs that belong together: they share a pipe, a connection, or a file that one of them writes or locks, or one
+//! was told the path at which the other listens, as in `SSH_AUTH_SOCK`.
 //!
 //! No file is touched, because a file server may not answer.
 
@@ -33,6 +34,8 @@ enum Thing {
     File((u32, u32), u64),
     /// Any System V queue or semaphore.
     SysvIpc,
+    /// The tree of a wrapper contains those of programs.
+    Process(u32),
 }
 
 /// What a program uses, and whether it thereby binds the other users.
@@ -50,6 +53,8 @@ impl Uses {
 #[derive(Debug)]
 pub struct Tables {
     peers: HashMap<u64, u64>,
+    /// The inode numbers of the unix sockets that listen, by their paths.
+    listeners: HashMap<Vec<u8>, u64>,
 }
 
 fn read(path: impl AsRef<std::path::Path>) -> String {
@@ -84,7 +89,9 @@ impl Tables {
             Ok(more) => peers.extend(more),
             Err(e) => tracing::warn!("cannot list the connections of unix sockets: {e}"),
         }
-        Self { peers }
+        let listeners = unix_peers::listeners().into_iter();
+        let listeners = listeners.map(|(ino, path)| (path, ino)).collect();
+        Self { peers, listeners }
     }
 
     /// What a process and its descendants use. Blocks.
@@ -105,7 +112,13 @@ impl Tables {
             devices.insert(mount.id, device);
             loose.extend(LOOSE.contains(&&*mount.fs_type).then_some(device));
         }
+        for path in proc::mentioned_paths(&family) {
+            if let Some(ino) = self.listeners.get(&path) {
+                add(Thing::Socket(*ino), false);
+            }
+        }
         for pid in family {
+            add(Thing::Process(pid), true);
             for open in ties::open_here(pid) {
                 if open.name.starts_with(b"pipe:") {
                     add(Thing::Pipe(open.ino), true);

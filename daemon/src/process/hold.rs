@@ -9,18 +9,21 @@
 //! systemd would also run the commands that stop the service, and their signals would find its processes on any node. So a hold
 //! takes these commands away.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
+
+use tokio::runtime::Handle;
 
 use super::anchor;
 use super::service::Service;
 use crate::base::{command, files};
 use crate::sys::FileUser;
-use crate::worker::Worker;
+use crate::worker::{Marshal, Worker};
 
 /// How the name of a drop-in begins. The ID of the user who runs the service manager follows.
 const PREFIX: &str = "ssid-moved-";
@@ -39,6 +42,8 @@ for old in user/*.d/zz-ssid-moved.conf; do rm "$old" && rmdir "${old%/*}"; done
 for unit; do mkdir -p "user/$unit.d" && printf '[Service]\n%s' "$0" >"user/$unit.d/zz-ssid-moved.conf"; done"#;
 /// Longest wait for a service manager, for all of its holds together. That of a user is his, and may never answer.
 pub const MANAGER_IN: Duration = Duration::from_secs(60);
+/// Longest wait for the managers of users in one step of a park.
+const USERS_IN: Duration = Duration::from_secs(40);
 /// Maximum number of holds of one user. Each is a file in `/etc`.
 const MAX_OF_USER: usize = 64;
 
@@ -313,9 +318,23 @@ impl Manager {
     }
 
     /// Runs systemctl, and returns what it prints. The manager of a user is reached only as that user.
-    pub(super) fn systemctl(&self, arguments: &[&str]) -> io::Result<String> {
+    pub(crate) fn systemctl(&self, arguments: &[&str]) -> io::Result<String> {
         let whose = self.user.map_or("--system", |_| "--user");
         self.run(&["systemctl", whose], arguments)
+    }
+
+    /// Calls a function as the user of the manager.
+    pub(crate) fn act<A: Marshal, R: Marshal>(
+        &self,
+        arguments: A,
+        function: fn(A) -> io::Result<R>,
+    ) -> io::Result<R> {
+        let left = self.until.saturating_duration_since(Instant::now());
+        match self.user {
+            Some(uid) => Worker::outside_slice(FileUser::without_groups(uid), left)
+                .call(arguments, function)?,
+            None => function(arguments),
+        }
     }
 
     /// Runs a command as the user of the manager, and returns what it prints.
@@ -334,13 +353,37 @@ impl Manager {
             .chain(of_user.iter().flat_map(|words| words.split(' ')))
             .chain(command.iter().chain(arguments).copied());
         let words = Vec::from_iter(words.map(str::to_owned));
-        let text = match self.user {
-            Some(uid) => Worker::outside_slice(FileUser::without_groups(uid), left)
-                .call(words, command::output)?,
-            None => command::output(words),
-        };
+        let text = self.act(words, command::output);
         Ok(String::from_utf8_lossy(&text?).into_owned())
     }
+}
+
+/// Does work for several service managers side by side, each with the user who runs it. That of a user may never answer, and must
+/// not cost others their programs at a shutdown. So its result is missing after [`USERS_IN`]. Blocks.
+pub fn for_each_manager<I: Send + 'static, T: Send + 'static>(
+    managers: BTreeMap<Option<u32>, I>,
+    work: impl Fn(Option<u32>, I) -> T + Send + Sync + 'static,
+) -> Vec<T> {
+    let (work, until) = (Arc::new(work), Instant::now() + USERS_IN);
+    let start = |(user, item)| {
+        let (work, runtime, (sender, result)) =
+            (Arc::clone(&work), Handle::current(), mpsc::channel());
+        drop(std::thread::Builder::new().spawn(move || {
+            let _entered = runtime.enter();
+            drop(sender.send(work(user, item)));
+        }));
+        (user, result)
+    };
+    let finish = |(user, result): (Option<u32>, mpsc::Receiver<T>)| match user {
+        Some(_) => result
+            .recv_timeout(until.saturating_duration_since(Instant::now()))
+            .ok(),
+        None => result.recv().ok(),
+    };
+    Vec::from_iter(managers.into_iter().map(start))
+        .into_iter()
+        .filter_map(finish)
+        .collect()
 }
 
 pub(super) fn silent() -> io::Error {

@@ -2,9 +2,7 @@
 
 //! Logins in which nothing runs. They end with their connection when the machine reboots, and no work is lost.
 
-use std::sync::mpsc;
-use std::time::Duration;
-use std::{fs, thread};
+use std::fs;
 
 use super::proc;
 use super::stat::Stat;
@@ -30,7 +28,7 @@ pub fn is_idle(pid: u32) -> bool {
     let has = |name: &str| family.iter().any(|pid| proc::comm(*pid) == name);
     let (has_client, has_ssictl) = (CLIENTS.into_iter().any(has), has("ssictl"));
     let asks_why = family.iter().any(|pid| {
-        let line = (proc::comm(*pid) == "ssictl").then(|| command_line(*pid));
+        let line = (proc::comm(*pid) == "ssictl").then(|| proc::command_line(*pid));
         line.flatten()
             .is_some_and(|line| line.split(|b| *b == 0).nth(1) == Some(b"why"))
     });
@@ -43,7 +41,7 @@ pub fn is_idle(pid: u32) -> bool {
         if comm != "ssictl" && !(is_asleep && may_wait) {
             return ["sudo", "su"].contains(&comm.as_str()) || comm == "tee" && has_ssictl;
         }
-        let Some(line) = command_line(pid) else {
+        let Some(line) = proc::command_line(pid) else {
             return false;
         };
         let line = String::from_utf8_lossy(&line);
@@ -57,16 +55,6 @@ pub fn is_idle(pid: u32) -> bool {
         )
     };
     family.iter().copied().all(waits)
-}
-
-/// The arguments of a process, unless they are in memory for which a file server does not answer.
-fn command_line(pid: u32) -> Option<Vec<u8>> {
-    const READ_IN: Duration = Duration::from_secs(2);
-    let (sender, line) = mpsc::channel();
-    let read =
-        move || sender.send(fs::read(proc::directory(pid).join("cmdline")).unwrap_or_default());
-    thread::Builder::new().spawn(read).ok()?;
-    line.recv_timeout(READ_IN).ok()
 }
 
 /// Whether a process does no work of its own.

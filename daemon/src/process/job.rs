@@ -10,7 +10,7 @@ use super::proc;
 use super::stat::Stat;
 
 /// Programs that start their command in a session of its own, and wait for it.
-const WRAPPERS: [&str; 5] = ["sudo", "su", "runuser", "script", "setsid"];
+pub const LAUNCHERS: [&str; 5] = ["sudo", "su", "runuser", "script", "setsid"];
 /// How many generations a job may have.
 const MAX_DEPTH: usize = 256;
 
@@ -30,7 +30,7 @@ pub fn first_of(mut pid: u32, root: u32) -> u32 {
             break;
         };
         let is_server =
-            parent.session != child.session && !WRAPPERS.contains(&parent.comm.as_str());
+            parent.session != child.session && !LAUNCHERS.contains(&parent.comm.as_str());
         if is_server || controls(&parent, &child) {
             break;
         }

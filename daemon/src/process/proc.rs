@@ -125,21 +125,59 @@ pub fn ancestors(pid: u32) -> BTreeSet<u32> {
     all
 }
 
+/// The children of all threads of a process.
+pub fn children(pid: u32) -> Vec<u32> {
+    let tasks = fs::read_dir(directory(pid).join("task")).into_iter();
+    let of_task = |task: fs::DirEntry| {
+        let text = fs::read_to_string(task.path().join("children")).unwrap_or_default();
+        Vec::from_iter(
+            text.split_whitespace()
+                .filter_map(|child| child.parse().ok()),
+        )
+    };
+    tasks.flatten().flatten().flat_map(of_task).collect()
+}
+
+/// Reads files of a process that show its memory, unless that waits for a file server.
+fn read_soon(pid: u32, names: &'static [&str]) -> Option<Vec<u8>> {
+    const READ_IN: std::time::Duration = std::time::Duration::from_secs(2);
+    let (sender, text) = std::sync::mpsc::channel();
+    let one = move |name: &&str| fs::read(directory(pid).join(name)).unwrap_or_default();
+    let read = move || sender.send(names.iter().flat_map(one).collect());
+    std::thread::Builder::new().spawn(read).ok()?;
+    text.recv_timeout(READ_IN).ok()
+}
+
+/// The arguments of a process, each with a zero after it.
+pub fn command_line(pid: u32) -> Option<Vec<u8>> {
+    read_soon(pid, &["cmdline"])
+}
+
+/// The absolute paths among the arguments and the environment of these processes.
+pub fn mentioned_paths(pids: &[u32]) -> BTreeSet<Vec<u8>> {
+    let mut all = BTreeSet::new();
+    // The others of a tree that hangs would each take as long.
+    for text in pids
+        .iter()
+        .map_while(|pid| read_soon(*pid, &["cmdline", "environ"]))
+    {
+        let words = text.split(|byte| b"\0= ".contains(byte));
+        all.extend(
+            words
+                .filter(|word| word.starts_with(b"/"))
+                .map(<[u8]>::to_vec),
+        );
+    }
+    all
+}
+
 /// The process and its descendants, at most [`MAX_MEMBERS`]. Some may be missing if they start others meanwhile.
 pub fn family(pid: u32) -> Vec<u32> {
     let mut all = vec![pid];
     let mut at = 0;
     while let Some(&parent) = all.get(at) {
         at += 1;
-        let tasks = fs::read_dir(directory(parent).join("task"));
-        for task in tasks.into_iter().flatten().flatten() {
-            let children = fs::read_to_string(task.path().join("children")).unwrap_or_default();
-            all.extend(
-                children
-                    .split_whitespace()
-                    .filter_map(|child| child.parse::<u32>().ok()),
-            );
-        }
+        all.extend(children(parent));
         if all.len() >= MAX_MEMBERS {
             all.truncate(MAX_MEMBERS);
             break;

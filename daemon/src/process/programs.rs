@@ -211,6 +211,18 @@ impl Here {
         self.all.values().filter_map(of).collect()
     }
 
+    /// The services of the machine that have processes here.
+    pub fn services_of_machine(&self) -> BTreeSet<Service> {
+        let all = self.all.values();
+        let all = all.filter_map(|seen| Service::of_cgroup(&seen.cgroup));
+        all.filter(|service| service.user.is_none()).collect()
+    }
+
+    /// Has the processes of further services of the machine count as programs.
+    pub fn name(&mut self, services: impl IntoIterator<Item = Service>) {
+        self.named.extend(services);
+    }
+
     /// Leaves out a task that is only what remains of a process.
     pub fn leave_out(&mut self, pid: u32) {
         self.all.remove(&pid);

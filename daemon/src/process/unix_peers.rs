@@ -2,7 +2,7 @@
 
 //! Asks the kernel which unix sockets are connected to each other, and which files they have. See sock_diag(7).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 
 use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NetlinkBuffer, NlasIterator};
@@ -14,6 +14,24 @@ const UDIAG_SHOW_VFS: u32 = 2;
 const UNIX_DIAG_VFS: u16 = 1;
 const UDIAG_SHOW_PEER: u32 = 4;
 const UNIX_DIAG_PEER: u16 = 2;
+/// The type of datagram sockets in `/proc/net/unix`, and the state of sockets that listen or are only bound.
+const DATAGRAMS: &[u8] = b"0002";
+const UNCONNECTED: &[u8] = b"01";
+
+/// The names of the unix sockets of this machine that listen, wait for datagrams or are only bound, by their inode numbers.
+pub fn listeners() -> BTreeMap<u64, Vec<u8>> {
+    let table = std::fs::read("/proc/net/unix").unwrap_or_default();
+    table.split(|b| *b == b'\n').filter_map(listener).collect()
+}
+
+fn listener(line: &[u8]) -> Option<(u64, Vec<u8>)> {
+    let mut fields = line.splitn(7, |b| *b == b' ');
+    let (kind, state) = (fields.nth(4)?, fields.next()?);
+    (kind == DATAGRAMS || state == UNCONNECTED).then_some(())?;
+    let mut rest = fields.next()?.trim_ascii_start().splitn(2, |b| *b == b' ');
+    let ino = std::str::from_utf8(rest.next()?).ok()?.parse().ok()?;
+    Some((ino, rest.next()?.to_vec()))
+}
 
 /// The inode number of each connected socket, and that of its peer. Blocks.
 ///
@@ -63,4 +81,25 @@ fn ends(payload: &[u8], attribute: u16) -> Option<(u64, u64)> {
     let peer = attributes.find(|a| a.kind() == attribute)?;
     let (peer, _) = u32::read_from_prefix(peer.value()).ok()?;
     (peer != 0).then_some((own.into(), peer.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_has_a_name() {
+        let of = |state| listener(format!("0: 2 0 {state}   812 /tmp/a b").as_bytes());
+        for state in ["00010000 0001 01", "00000000 0001 01", "00000000 0002 03"] {
+            assert_eq!(of(state), Some((812, b"/tmp/a b".to_vec())));
+        }
+        assert_eq!(of("00000000 0001 03"), None);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn garbage_never_panics(text in "((0002|01|\\PC{0,2}) ){0,9}") {
+            listener(text.as_bytes());
+        }
+    }
 }

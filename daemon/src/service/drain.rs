@@ -43,7 +43,7 @@ impl Caller {
         ))
     }
 
-    /// With `may_park`, the machine shuts down. One without other nodes parks its programs then.
+    /// With `may_park`, the machine shuts down. It parks the programs that it still runs then.
     async fn begin_detach(&self, may_park: bool) -> Result<Reports, Failure> {
         self.administrator()?;
         if may_park {
@@ -53,20 +53,17 @@ impl Caller {
         let is_alone = cluster
             .as_ref()
             .map_or(true, |cluster| cluster.node.peers().is_empty());
-        Ok(
-            match may_park && is_alone && self.lifecycle.config().checkpoints.park_at_shutdown {
-                true => {
-                    // They would end with the machine anyway, and take their whole programs along.
-                    let plan = Plan {
-                        end_unmovable: true,
-                        until_boot: true,
-                        ..Plan::default()
-                    };
-                    park_all(self.lifecycle.images().await?, plan)
-                }
-                false => cluster?.drainer.detach_for_shutdown(),
-            },
-        )
+        // Unmovable processes would end with the machine anyway, and take their whole programs along.
+        let park =
+            (may_park && self.lifecycle.config().checkpoints.park_at_shutdown).then(|| Plan {
+                end_unmovable: true,
+                until_boot: true,
+                ..Plan::default()
+            });
+        Ok(match park {
+            Some(plan) if is_alone => park_all(self.lifecycle.images().await?, plan),
+            park => cluster?.drainer.detach_for_shutdown(park),
+        })
     }
 
     pub(crate) async fn drain<C: Client<DrainReply>>(

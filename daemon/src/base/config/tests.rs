@@ -81,8 +81,15 @@ fn what_does_not_fit_is_named() {
 fn released_settings_remain() {
     let mut file = serde_json::json!(File::default());
     // A later key of a released section is a fact of its own.
-    let guests = file["guests"].as_object_mut().unwrap();
-    file["guests.sudo_groups"] = guests.remove("sudo_groups").unwrap();
+    for later in [
+        "guests.sudo_groups",
+        "checkpoints.keep_logins",
+        "checkpoints.keep_services",
+        "checkpoints.spawners",
+    ] {
+        let (section, key) = later.split_once('.').unwrap();
+        file[later] = file[section].as_object_mut().unwrap().remove(key).unwrap();
+    }
     let defaults = file.as_object().unwrap().iter();
     let defaults = defaults.map(|(key, value)| format!("default {key} = {value}"));
     // The limits of each key, and every form that a value can have.
@@ -112,6 +119,9 @@ fn released_settings_remain() {
         "store.cache_mib = 0",
         "checkpoints.quota_mib = 0",
         "checkpoints.park_at_shutdown = false",
+        "checkpoints.keep_logins = false",
+        "checkpoints.keep_services = [\"postgresql\"]",
+        "checkpoints.spawners = []",
         "ports.nodes = 65535",
         "ports.programs = 1",
         "guests.host = false",

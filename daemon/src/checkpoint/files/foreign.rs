@@ -23,7 +23,7 @@ use crate::checkpoint::reader::Reader;
 use crate::checkpoint::records::Summary;
 use crate::checkpoint::writer::Writer;
 use crate::migration::{directories, tree_user};
-use crate::process::proc;
+use crate::process::{proc, wrappers};
 use crate::worker::Status;
 
 /// The number of the parts of the first of [`Detail::foreign`]. Those of [`Detail::saved`] are lower.
@@ -156,6 +156,7 @@ pub(super) fn save(
         .members
         .iter()
         .filter(|member| member.creds.uid != tree.worker.user.uid)
+        .filter(|member| wrappers::child_of(member.pid).is_none())
     {
         let working = others.entry(member.creds.uid).or_default();
         for path in directories::working(&[member.pid]) {

@@ -35,6 +35,28 @@ pub(in crate::checkpoint) fn in_use(all: &[Mounted], used: &[&[u8]]) -> Vec<Moun
     points
 }
 
+/// The paths on FUSE among the arguments of these processes. No boot mounts those again, and a job may open its files only later.
+pub(in crate::checkpoint) fn mentioned_on_fuse(
+    all: &[Mounted],
+    pids: &std::collections::BTreeSet<u32>,
+) -> Vec<Vec<u8>> {
+    let is_fuse = |one: &&Mounted| one.fs_type == "fuse" || one.fs_type.starts_with("fuse.");
+    let mounts = Vec::from_iter(all.iter().filter(is_fuse));
+    let lines = pids
+        .iter()
+        .map_while(|pid| mounts.first().and_then(|_| proc::command_line(*pid)));
+    let is_on_it = |word: &&[u8]| {
+        mounts
+            .iter()
+            .any(|one| proc::path(word).starts_with(one.place()))
+    };
+    let of_line = |line: Vec<u8>| {
+        let words = line.split(|byte| b"\0= ".contains(byte));
+        Vec::from_iter(words.filter(is_on_it).map(<[u8]>::to_vec))
+    };
+    lines.flat_map(of_line).collect()
+}
+
 /// Other machines may have the same files without a mount. So there, a directory that has entries is taken.
 pub(in crate::checkpoint) fn must_be_mounted(
     view: &View,

@@ -61,6 +61,21 @@ pub(super) fn view_of(opener: &Opener, tree: &View) -> View {
     })
 }
 
+/// The rights with which the user `uid` opens a file that its opener has given to him.
+fn given(mut opener: Opener, uid: u32) -> Opener {
+    (opener.head.uid, opener.head.capabilities) = (uid, 0);
+    opener
+}
+
+/// The rights with which a restart opens the file with this number, which may be `pinned`.
+pub(super) fn opener_of(summary: &Summary, number: u32, pinned: Option<&Pinned>) -> Result<Opener> {
+    let opener = summary.openers.of(number)?;
+    Ok(match pinned {
+        Some(pinned) if pinned.is_given => given(opener, summary.user),
+        _ => opener,
+    })
+}
+
 fn must_be_pinned(
     view: &View,
     summary: &Summary,
@@ -95,7 +110,19 @@ pub(in crate::checkpoint) fn note(
         if !must_be_pinned(view, summary, file, &opener, may_go_back) {
             continue;
         }
-        let view = view_of(&opener, view);
+        let may_open = |opener: &Opener| {
+            view_of(opener, view)
+                .may_open(path, file.state.flags)
+                .is_ok()
+        };
+        let heir = given(opener.clone(), view.worker.user.uid);
+        let is_given = opener.head.uid != 0
+            && !may_open(&opener)
+            && may_open(&heir)
+            && view_of(&heir, view)
+                .look(path)
+                .is_ok_and(|found| found.0.uid == heir.head.uid);
+        let view = view_of(if is_given { &heir } else { &opener }, view);
         let (found, contents) = match view
             .may_open(path, file.state.flags)
             .and_then(|()| view.look(path))
@@ -112,6 +139,7 @@ pub(in crate::checkpoint) fn note(
             path: path.clone(),
             owner: found.uid,
             born_ns: found.born_ns,
+            is_given,
             hash: contents
                 .map_or_else(Vec::new, |contents| hash(Some(&contents), file.state.bytes)),
         });
@@ -204,7 +232,7 @@ pub(in crate::checkpoint) fn check(
         if pinned.is_none() && !(summary.is_mixed() && is_beyond_user()) {
             continue;
         }
-        let opener = summary.openers.of(*number)?;
+        let opener = opener_of(summary, *number, pinned.copied())?;
         let refused = |what: &str| declined("file-changed", format!("{} {what}", shown(path)));
         let is_same = |now: &Status| {
             now.ino == then.ino

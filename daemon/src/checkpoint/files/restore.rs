@@ -449,9 +449,14 @@ pub(super) fn put_missing(
     let files = store
         .head(&image.claim.id)
         .and_then(|head| store.head(&head.files));
+    // Those in the private directories of a unit are only here, and each start of the unit empties these.
+    let private = view.layout.private_places();
     let wish = Wish {
-        covers: &|path| files.is_none() && !reserved.contains(path.as_os_str().as_encoded_bytes()),
-        is_other_boot,
+        covers: &|path| {
+            (files.is_none() || private.iter().any(|place| path.starts_with(place)))
+                && !reserved.contains(path.as_os_str().as_encoded_bytes())
+        },
+        is_other_boot: is_other_boot || !private.is_empty(),
         needed,
         accepted,
     };

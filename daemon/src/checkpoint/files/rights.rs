@@ -183,7 +183,8 @@ impl Rights<'_> {
             };
             let opener = match path.and_then(|path| pinned.get(path)) {
                 Some(found) => {
-                    let mut opener = summary.openers.of(number)?;
+                    let noted = detail.pinned.iter().find(|one| Some(&one.path) == path);
+                    let mut opener = pinned::opener_of(summary, number, noted)?;
                     opener.head.owner = found.owner;
                     Some(opener)
                 }

@@ -18,6 +18,8 @@ use crate::checkpoint::reader::Reader;
 use crate::checkpoint::store::Claim;
 use crate::checkpoint::writer::Writer;
 use crate::migration::carry::{self, Crowded};
+use crate::migration::layout::Layout;
+use crate::process::proc;
 use crate::worker::{Remote, Status};
 
 /// How many files that stay behind are named.
@@ -85,9 +87,39 @@ fn data_bytes(file: &Status) -> u64 {
 /// The temporary files of the user that belong into an image, and those that cannot go there.
 pub(super) fn list(view: &View, only_directories: bool) -> Result<(Vec<Vec<u8>>, Vec<String>)> {
     let uid = view.worker.user.uid;
-    Ok(view
+    let (mut paths, mut left) = view
         .worker
-        .call((uid, Crowded::of(uid), only_directories), list_here)?)
+        .call((uid, Crowded::of(uid), only_directories), list_here)?;
+    for place in view.layout.private_places() {
+        paths.retain(|path| !proc::path(path).starts_with(place));
+        let (own, is_whole) = view.run((uid, place.clone()), list_private)?;
+        paths.extend(own);
+        left.extend((!is_whole).then(|| format!("{} (it has too many entries)", place.display())));
+    }
+    Ok((paths, left))
+}
+
+/// What a user has below the private `top` of a unit, each directory before its entries, and whether that is all.
+fn list_private(
+    layout: &mut Layout,
+    (uid, top): (u32, std::path::PathBuf),
+) -> std::io::Result<(Vec<Vec<u8>>, bool)> {
+    const MAX_ENTRIES: usize = 100_000;
+    let (mut all, mut todo, mut budget) = (Vec::new(), vec![top], 0..MAX_ENTRIES);
+    while let Some(above) = todo.pop() {
+        let entries = layout
+            .place(above.as_os_str().as_encoded_bytes())
+            .read_dir();
+        for (entry, _) in entries.into_iter().flatten().flatten().zip(&mut budget) {
+            let (path, found) = (above.join(entry.file_name()), entry.metadata()?);
+            let is_plain = found.is_dir() || found.is_file() || found.is_symlink();
+            if is_plain && std::os::unix::fs::MetadataExt::uid(&found) == uid {
+                todo.extend(found.is_dir().then(|| path.clone()));
+                all.push(path.into_os_string().into_vec());
+            }
+        }
+    }
+    Ok((all, !budget.is_empty()))
 }
 
 fn list_here(

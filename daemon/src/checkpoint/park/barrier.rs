@@ -26,6 +26,8 @@ struct State {
     waiting: usize,
     /// Whether cron and logins wait, too.
     delays_logins: bool,
+    /// How many wait for the service manager of the machine.
+    in_systemd: usize,
 }
 
 /// It is open unless images are awaited.
@@ -59,6 +61,23 @@ impl Barrier {
     /// The number of images that are built, and wait.
     pub(super) fn waiting(&self) -> usize {
         lock(&self.state).waiting
+    }
+
+    /// Does work that, if it `counts`, is progress although it reads no page: it waits for the service manager of the machine.
+    pub(in crate::checkpoint) fn with_systemd<T>(
+        &self,
+        counts: bool,
+        work: impl FnOnce() -> T,
+    ) -> T {
+        lock(&self.state).in_systemd += usize::from(counts);
+        let done = work();
+        lock(&self.state).in_systemd -= usize::from(counts);
+        done
+    }
+
+    /// Whether such work is under way.
+    pub(super) fn waits_for_systemd(&self) -> bool {
+        lock(&self.state).in_systemd != 0
     }
 
     /// An attempt begins. It has its turns until the program is built.

@@ -7,6 +7,8 @@
 //! Users take turns, and a step that hangs loses its turn. Each user begins with an equal share of the disk. One who needs more gets
 //! twice the share when all users with smaller ones are done, and so on until he may take all that is left.
 
+mod end;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -18,6 +20,7 @@ use tokio::time::{sleep, timeout};
 use unum_api::failure::Failure;
 use unum_api::subordinate::charged;
 
+use super::roster::Roster;
 use super::temporary::Files;
 use super::{ALONE_FOR, REPORT_EVERY, new_turns};
 use crate::base::priority::like_caller;
@@ -27,6 +30,7 @@ use crate::checkpoint::error::Result;
 use crate::checkpoint::frozen::Frozen;
 use crate::checkpoint::order::Order;
 use crate::checkpoint::take::Taken;
+use crate::checkpoint::units::{Unit, leave};
 use crate::checkpoint::{Images, lock, on_thread, wait};
 use crate::migration::companions::{Companions, convoys};
 use crate::migration::intent::Intent;
@@ -34,7 +38,7 @@ use crate::migration::logins;
 use crate::migration::plan::parking_room::Size;
 use crate::migration::state::Selection;
 use crate::migration::state::ipc::shared_by;
-use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns, warns_user};
+use crate::placement::reports::{ToCaller, notes, send_all, stays, stays_for, warns, warns_user};
 use crate::process::bonds::Tables;
 use crate::process::programs::Program;
 use crate::process::{ipc, proc};
@@ -48,14 +52,6 @@ const STALLED: Duration = Duration::from_mins(4);
 const QUIET: Duration = Duration::from_secs(30);
 /// The fewest and the most further attempts for such a program. Each pause is a second longer than the last.
 const RETRIES: (u64, u64) = (1, 20);
-/// How often the images are checked, and stored again, before the programs end.
-const CONFIRMATIONS: usize = 3;
-
-const STARTED_ANEW: &str = "systemd or cron starts it anew";
-
-fn is_started_anew(program: &Program) -> bool {
-    program.service.is_some() || proc::cgroup(program.pid) == "/system.slice/cron.service"
-}
 
 /// The programs of each of the [`convoys`]. Blocks.
 fn grouped(
@@ -89,6 +85,10 @@ struct Park {
     is_dry: bool,
     to: ToCaller,
     tables: Arc<Tables>,
+    roster: Arc<Roster>,
+    units: Arc<[Unit]>,
+    /// The programs that are [`wrappers`](crate::process::wrappers).
+    wrappers: BTreeSet<u32>,
     turns: Turns,
     /// Programs that need more than their first share go one by one, or else two could fail of which one fits.
     large: Turns,
@@ -111,15 +111,6 @@ struct State {
     frozen: Option<Vec<Stored>>,
 }
 
-/// A last step for a program that stands still.
-#[derive(Clone, Copy, PartialEq)]
-enum Last {
-    Confirm,
-    End,
-    /// The images of all programs have just been confirmed.
-    EndConfirmed,
-}
-
 /// The image of a convoy.
 struct Stored {
     convoy: Vec<Program>,
@@ -135,9 +126,6 @@ impl Images {
         omitted: &[u32],
         all: &[u32],
     ) -> std::result::Result<Drained, Failure> {
-        if is_started_anew(program) {
-            return Err(Failure::Unavailable(STARTED_ANEW.to_owned()));
-        }
         self.can_store(program.pid, omitted).await?;
         let rest = Companions::omitting(omitted.iter().copied());
         let selection = Selection::new(program.pid, rest, Intent::PARK, self.here.own);
@@ -197,11 +185,12 @@ impl Images {
             .unwrap_or_default())
     }
 
-    /// Parks programs, or says whether that would work. Reports each of them.
+    /// Parks programs of a roster, or says whether that would work. Reports each of them. For an administrator, their wrappers and
+    /// the idle logins are parked, too.
     pub(crate) async fn park(
         self: &Arc<Self>,
         caller: User,
-        programs: Vec<Program>,
+        (roster, programs): (Arc<Roster>, Vec<Program>),
         is_dry: bool,
         to: &ToCaller,
     ) -> std::result::Result<(), Failure> {
@@ -209,31 +198,25 @@ impl Images {
             true => None,
             false => Some(logins::keep_all().await),
         };
-        let (services, programs): (Vec<_>, Vec<_>) =
-            programs.into_iter().partition(is_started_anew);
-        for service in services {
-            send_all(to, [stays(service, STARTED_ANEW).into()]).await;
-        }
+        let (images, to) = (Arc::clone(self), to.clone());
+        let begin = move || Ok(Park::new(images, caller, roster, programs, is_dry, to));
+        let park = Arc::new(on_thread(begin).await?);
         let mut accounts = BTreeMap::<u32, BTreeMap<u32, Vec<Program>>>::new();
-        for program in &programs {
+        for (program, _) in lock(&park.state).due.values() {
             let of_account = accounts.entry(charged(program.uid)).or_default();
             of_account
                 .entry(program.uid)
                 .or_default()
                 .push(program.clone());
         }
-        let (images, to) = (Arc::clone(self), to.clone());
-        let users = Vec::from_iter(accounts.keys().copied());
-        let park = Arc::new(
-            blocking(move || Park::new(images, caller, programs, &users, is_dry, to)).await?,
-        );
 
         let work = accounts
             .into_iter()
             .map(|(user, uids)| like_caller(Arc::clone(&park).account(user, uids)));
         let saved = park.follow(work.collect()).await;
         let retried = park.end_all().await;
-        let stalled = std::mem::take(&mut lock(&park.state).due);
+        let mut stalled = std::mem::take(&mut lock(&park.state).due);
+        stalled.retain(|pid, _| !park.wrappers.contains(pid));
         for (program, _) in stalled.into_values() {
             send_all(
                 &park.to,
@@ -259,6 +242,15 @@ impl Images {
             });
         park.follow(work.collect()).await;
 
+        let images = Arc::clone(self);
+        blocking(move || {
+            images.held.take_again();
+            if !is_dry {
+                leave::unmute(&images.units, &images.store);
+            }
+        })
+        .await?;
+
         let bytes = lock(&park.state).stored_bytes;
         if is_dry && bytes > park.room {
             let text = format!(
@@ -277,20 +269,36 @@ impl Park {
     fn new(
         images: Arc<Images>,
         caller: User,
-        programs: Vec<Program>,
-        users: &[u32],
+        roster: Arc<Roster>,
+        mut programs: Vec<Program>,
         is_dry: bool,
         to: ToCaller,
     ) -> Self {
+        let mut wrappers = BTreeSet::new();
+        if caller.is_admin {
+            images.held.release();
+            let found = roster.wrappers_of(&programs);
+            wrappers.extend(found.iter().map(|wrapper| wrapper.pid));
+            programs.extend(found);
+        }
+        let units = roster.units_of(&programs);
+        if !is_dry {
+            leave::mute(&images.units, &units);
+        }
+        let users = BTreeSet::from_iter(programs.iter().map(|program| charged(program.uid)));
         let room = images.store.room_for_parking();
         let first_share = match is_dry {
             true => room,
             false => (room / users.len().max(1) as u64).max(1),
         };
         let sized = |program: Program| {
-            let bytes = Size::of(program.pid).own_bytes;
+            let bytes = match wrappers.contains(&program.pid) {
+                true => 0,
+                false => Size::of(program.pid).own_bytes,
+            };
             (program.pid, (program, bytes))
         };
+        let due = programs.into_iter().map(sized).collect();
         let waits = !is_dry && images.here.module.has_gate();
         Self {
             images,
@@ -298,12 +306,15 @@ impl Park {
             is_dry,
             to,
             tables: Arc::new(Tables::read()),
+            roster,
+            units,
+            wrappers,
             turns: new_turns(),
             large: Turns::new(1, ALONE_FOR),
             room,
             first_share,
             state: Mutex::new(State {
-                due: programs.into_iter().map(sized).collect(),
+                due,
                 shares: users.iter().map(|user| (*user, first_share)).collect(),
                 stored_bytes: 0,
                 progressed: Instant::now(),
@@ -472,7 +483,9 @@ impl Park {
     async fn convoy(self: Arc<Self>, convoy: Vec<Program>, files: String) {
         let mut due = VecDeque::from([convoy]);
         while let Some(convoy) = due.pop_front() {
+            let has_wrapper = convoy.iter().any(|one| self.wrappers.contains(&one.pid));
             match self.store(&convoy, &files).await {
+                Err(e) if has_wrapper => due.extend(self.unwrap(convoy, &e.0).await),
                 Err(e) if convoy.len() > 1 => {
                     tracing::warn!(
                         pid = convoy[0].pid,
@@ -487,83 +500,24 @@ impl Park {
         }
     }
 
-    /// Has programs wait for the others. They end at once if those have ended meanwhile.
-    async fn freeze(&self, stored: Stored) {
-        let late = {
-            let state = &mut *lock(&self.state);
-            for program in &stored.convoy {
-                state.due.remove(&program.pid);
+    /// The convoys of the programs that are left when a convoy has failed, and gives up its wrappers.
+    async fn unwrap(&self, convoy: Vec<Program>, failure: &Failure) -> Vec<Vec<Program>> {
+        let is_wrapper = |one: &Program| self.wrappers.contains(&one.pid);
+        let (wrappers, rest): (Vec<_>, Vec<_>) = convoy.into_iter().partition(is_wrapper);
+        for Program { pid, uid, comm, .. } in wrappers {
+            lock(&self.state).due.remove(&pid);
+            if proc::is_alive(pid) {
+                let text = format!("{pid} {comm} of user {uid} is not kept: {failure}");
+                tracing::info!("{text}");
+                send_all(&self.to, [notes(text)]).await;
             }
-            match &mut state.frozen {
-                Some(frozen) => return frozen.push(stored),
-                None => stored,
-            }
-        };
-        let Stored { convoy, taken } = late;
-        self.report(convoy, self.finish(taken, Last::End).await)
-            .await;
-    }
-
-    async fn finish(&self, mut taken: Taken, last: Last) -> Result<Taken> {
-        let finish = move |images: &Images| {
-            match last {
-                Last::Confirm => taken.confirm(images),
-                Last::End | Last::EndConfirmed => taken.end(images, last == Last::EndConfirmed),
-            }
-            .map(|()| taken)
-        };
-        self.step(finish).await
-    }
-
-    /// Ends the programs that stand still. One whose image others have outdated is first stored again, while those stand still.
-    /// Returns the UIDs of such programs.
-    async fn end_all(self: &Arc<Self>) -> BTreeSet<u32> {
-        let (mut retried, mut last) = (BTreeSet::new(), Last::End);
-        for _ in 0..CONFIRMATIONS {
-            let again = self.finish_all(Last::Confirm).await;
-            if again.is_empty() {
-                last = Last::EndConfirmed;
-                break;
-            }
-            retried.extend(again);
         }
-        retried.extend(self.finish_all(last).await);
-        retried
-    }
-
-    /// Does a last step for all programs that stand still. Those for which it fails are stored again, and their UIDs are returned.
-    async fn finish_all(self: &Arc<Self>, last: Last) -> Vec<u32> {
-        let frozen = {
-            let frozen = &mut lock(&self.state).frozen;
-            match last {
-                Last::Confirm => frozen.as_mut().map(std::mem::take),
-                Last::End | Last::EndConfirmed => frozen.take(),
-            }
-        };
-        let finish = |Stored { convoy, taken }| {
-            let park = Arc::clone(self);
-            like_caller(async move {
-                let (uid, files) = (convoy[0].uid, taken.head.files.clone());
-                match park.finish(taken, last).await {
-                    Ok(taken) if taken.frozen.is_some() => {
-                        park.freeze(Stored { convoy, taken }).await
-                    }
-                    Ok(taken) => park.report(convoy, Ok(taken)).await,
-                    Err(e) => {
-                        tracing::info!(pid = convoy[0].pid, "it is stored again: {}", e.0);
-                        let again = convoy.iter().map(|one| (one.pid, (one.clone(), 0)));
-                        lock(&park.state).due.extend(again);
-                        park.convoy(convoy, files).await;
-                        return Some(uid);
-                    }
-                }
-                None
-            })
-        };
-        let retried = self
-            .follow(frozen.into_iter().flatten().map(finish).collect())
-            .await;
-        retried.into_iter().flatten().collect()
+        let tables = Arc::clone(&self.tables);
+        let programs = rest.clone();
+        let parts = self.step(move |images| Ok(images.convoys(&tables, programs)));
+        parts
+            .await
+            .unwrap_or_else(|_| rest.into_iter().map(|one| vec![one]).collect())
     }
 
     /// The parts of a convoy that has failed. System V objects also join programs that share none, so those are parted first.
@@ -585,8 +539,23 @@ impl Park {
         let mut share = share.unwrap_or(self.first_share);
         let mut retries = 0;
         loop {
-            let roots = convoy.iter().map(|program| program.pid).collect();
+            let pids = convoy.iter().map(|program| program.pid);
+            let (wrappers, programs): (Vec<_>, Vec<_>) =
+                pids.partition(|pid| self.wrappers.contains(pid));
+            // A wrapper comes first, because only root can make the files of both.
+            let is_outside = |pid: &&u32| {
+                wrappers.is_empty()
+                    || !proc::ancestors(**pid)
+                        .iter()
+                        .any(|one| wrappers.contains(one))
+            };
+            let roots = wrappers
+                .iter()
+                .chain(programs.iter().filter(is_outside))
+                .copied()
+                .collect();
             let mut order = Order::new(roots, self.caller, Purpose::Parked);
+            (order.units, order.programs) = (Arc::clone(&self.units), programs);
             order.is_dry = self.is_dry;
             // A dry run writes copies of files. That of a user stays within his quota, and out of the room for parking.
             let most = if share < self.room { share } else { u64::MAX };
@@ -656,6 +625,7 @@ impl Park {
                         let text = format!("{pid} {}: {note}", program.comm.escape_debug());
                         send_all(&self.to, [warns_user(program.uid, text)]).await;
                     }
+                    send_all(&self.to, self.roster.remarks.get(&pid).cloned()).await;
                     lock(&self.state).stored_bytes += head.bytes;
                     Drained {
                         to: self.images.own(),

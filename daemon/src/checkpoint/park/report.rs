@@ -182,7 +182,7 @@ impl Images {
     }
 
     /// Adds the notes of a resume after the boot. Blocks.
-    pub(super) fn note_resumed(&self, heads: &[Head]) {
+    pub(in crate::checkpoint) fn note_resumed(&self, heads: &[Head]) {
         for head in heads.iter().filter(|head| !head.notes.is_empty()) {
             let _changing = lock(&CHANGING);
             let mut report = self.report();

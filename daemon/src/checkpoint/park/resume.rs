@@ -19,7 +19,8 @@ use crate::base::turns::Turns;
 use crate::base::user::User;
 use crate::base::{command, user_records};
 use crate::checkpoint::connections::open_gate;
-use crate::checkpoint::{Images, on_thread};
+use crate::checkpoint::units::Units;
+use crate::checkpoint::{Images, hooks, on_thread};
 use crate::this_node::blocking;
 use crate::transport::messages::checkpoint::{Deed, Head, ImageRequest, Purpose};
 
@@ -85,9 +86,11 @@ impl Images {
             work.spawn(urgent(Arc::clone(self).resume(head, turns)));
         }
         self.follow_builds().await;
-        // The programs that were built run within moments.
-        let until = Instant::now() + AGAIN;
+        // The programs that were built run within moments, and then take their devices back before others can.
+        let has_hooks = blocking(|| !hooks::all().is_empty()).await.unwrap_or(false);
+        let until = Instant::now() + if has_hooks { hooks::DONE_IN } else { AGAIN };
         while !work.is_empty() && Instant::now() < until {
+            self.renew_delay();
             drop(timeout(REPORT_EVERY, work.join_next()).await);
         }
         let _ = fs::remove_file(RESUMING);
@@ -100,7 +103,7 @@ impl Images {
         while let awaited @ 1.. = self.barrier.awaited() {
             let now = (self.store.moved_bytes.load(Relaxed), self.barrier.waiting());
             stalled_s = stalled_s.saturating_sub(now.1.saturating_sub(built) * GAINED_S);
-            stalled_s += usize::from(now.0 == read_bytes);
+            stalled_s += usize::from(now.0 == read_bytes && !self.barrier.waits_for_systemd());
             (read_bytes, built) = now;
             if stalled_s > STALLED_S {
                 tracing::warn!(
@@ -162,7 +165,8 @@ impl Images {
         let give_up = move || {
             let claim = self.store.claim(&head.id, head.uid, false)?;
             open_gate(&self.store, &head.id);
-            claim.amend(|head| head.trouble = failure.to_string())
+            claim.amend(|head| head.trouble = failure.to_string())?;
+            Units::read(&self.store, &head.id).map(|units| units.release(&self.units, &self.store))
         };
         drop(on_thread(give_up).await);
     }

@@ -25,7 +25,7 @@ use crate::checkpoint::store::Claim;
 use crate::checkpoint::writer::Writer;
 use crate::checkpoint::{Images, lock, new_id, wait};
 use crate::migration::logins;
-use crate::process::proc;
+use crate::process::{proc, wrappers};
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
@@ -67,6 +67,7 @@ pub(super) struct Files {
 impl Images {
     /// They are read with the groups of the process `pid`.
     pub(super) fn files_of(&self, uid: u32, pid: u32) -> Result<Files> {
+        let pid = wrappers::child_of(pid).unwrap_or(pid);
         let (user, owner) = proc::file_user(pid)
             .zip(proc::owner(pid))
             .ok_or(Failure::NoProcess(pid))?;

@@ -80,7 +80,7 @@ struct Disk {
 fn is_superseded(head: &Head) -> bool {
     head.expires_ms != 0
         && proc::is_alive(head.pid)
-        && proc::uids(head.pid).first() == Some(&head.uid)
+        && crate::process::wrappers::owner_of(head.pid) == Some(head.uid)
 }
 
 impl Store {

@@ -69,7 +69,7 @@ pub(super) fn is_unit(cgroup: &str) -> bool {
 }
 
 /// Moves a process into a cgroup.
-pub(super) fn join(cgroup: &str, pid: u32) -> io::Result<()> {
+pub(crate) fn join(cgroup: &str, pid: u32) -> io::Result<()> {
     fs::write(directory(cgroup).join("cgroup.procs"), pid.to_string())
 }
 

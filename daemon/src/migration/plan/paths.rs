@@ -2,7 +2,6 @@
 
 //! What a process tree would find on this node under the paths that it uses. Everything here blocks.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
@@ -29,9 +28,6 @@ use crate::worker::{Lost, Worker, marshal};
 
 /// The flags of an open file that decide whether a user may open it.
 pub(in crate::migration) const ACCESS: i32 = libc::O_ACCMODE | libc::O_APPEND;
-/// The type of datagram sockets in `/proc/net/unix`, and the state of sockets that listen or are only bound.
-const DATAGRAMS: &[u8] = b"0002";
-const UNCONNECTED: &[u8] = b"01";
 /// Maximum number of entries of a directory among which the file of a socket is sought.
 const MAX_ENTRIES: usize = 100_000;
 
@@ -100,7 +96,7 @@ fn look((layout, needs, mounts): (Layout, Needs, Vec<Mount>)) -> Fit {
         ..Fit::default()
     };
     if !needs.listeners.is_empty() {
-        let here = listeners();
+        let here = unix_peers::listeners();
         let is_taken = |name: &Vec<u8>| {
             here.values().any(|n| n == name) && (name.starts_with(b"@") || place(name).exists())
                 || directories::is_path(name) && is_listened_at(&place(name))
@@ -175,12 +171,6 @@ fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
     }
 }
 
-/// The names of the unix sockets of this machine that listen, wait for datagrams or are only bound, by their inode numbers.
-pub(in crate::migration) fn listeners() -> BTreeMap<u64, Vec<u8>> {
-    let table = fs::read("/proc/net/unix").unwrap_or_default();
-    table.split(|b| *b == b'\n').filter_map(listener).collect()
-}
-
 /// Whether a socket has this file, whatever name it was bound to. It does not notice the question, which sends nothing.
 fn is_listened_at(path: &Path) -> bool {
     let asked = UnixDatagram::unbound().and_then(|probe| probe.connect(path));
@@ -220,15 +210,6 @@ fn socket_beside(bound: &Path, ino: u64) -> Option<Vec<u8>> {
     Some(found.path().into_os_string().into_vec())
 }
 
-fn listener(line: &[u8]) -> Option<(u64, Vec<u8>)> {
-    let mut fields = line.splitn(7, |b| *b == b' ');
-    let (kind, state) = (fields.nth(4)?, fields.next()?);
-    (kind == DATAGRAMS || state == UNCONNECTED).then_some(())?;
-    let mut rest = fields.next()?.trim_ascii_start().splitn(2, |b| *b == b' ');
-    let ino = std::str::from_utf8(rest.next()?).ok()?.parse().ok()?;
-    Some((ino, rest.next()?.to_vec()))
-}
-
 #[cfg(test)]
 mod tests {
     use nix::sys::stat::{major, minor};
@@ -262,21 +243,5 @@ mod tests {
             answer(&worker, &Layout::default(), &needs, &[]).is_err(),
             "an empty path"
         );
-    }
-
-    #[test]
-    fn a_listener_has_a_name() {
-        let of = |state| listener(format!("0: 2 0 {state}   812 /tmp/a b").as_bytes());
-        for state in ["00010000 0001 01", "00000000 0001 01", "00000000 0002 03"] {
-            assert_eq!(of(state), Some((812, b"/tmp/a b".to_vec())));
-        }
-        assert_eq!(of("00000000 0001 03"), None);
-    }
-
-    proptest::proptest! {
-        #[test]
-        fn garbage_never_panics(text in "((0002|01|\\PC{0,2}) ){0,9}") {
-            listener(text.as_bytes());
-        }
     }
 }

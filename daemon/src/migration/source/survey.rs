@@ -15,8 +15,8 @@ use crate::migration::intent::{Accepts, Intent};
 use crate::migration::plan::Plan;
 use crate::migration::state::{Inventory, Selection, Stage, Target, Tree};
 use crate::migration::{members, network, other_users, sessions, tree_user};
-use crate::process::clocks;
 use crate::process::proc::{self, Mark};
+use crate::process::{clocks, wrappers};
 use crate::this_node::blocking;
 use crate::transport::messages::plan::Needs;
 use crate::transport::messages::{File, Prepare, Prepared};
@@ -115,7 +115,10 @@ async fn identify(
         comm: proc::comm(pid),
         monotonic_ns: clocks.monotonic_ns,
         boottime_ns: clocks.boottime_ns,
-        uids: seen.acts_as.clone(),
+        uids: wrappers::user_of(pid)
+            .into_iter()
+            .chain(seen.acts_as.clone())
+            .collect(),
         fsuid: user.uid,
         fsgid: user.gid,
         groups: user.groups,

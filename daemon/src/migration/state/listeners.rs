@@ -24,7 +24,7 @@ impl State for Listeners {
         if tree.intent().forwards {
             return Ok(Self::default());
         }
-        let mut bound = paths::listeners();
+        let mut bound = crate::process::unix_peers::listeners();
         let sockets = tree
             .open()
             .iter()

@@ -18,15 +18,17 @@ impl State for Sandbox {
     }
 
     fn survey(tree: &Tree) -> Result<Self, Failure> {
-        let mounts = sandbox::find(&tree.pids).map(|(pid, path)| {
-            (
-                pid,
-                format!(
-                    "its mounts differ from the machine's at {}",
-                    path.escape_ascii()
-                ),
-            )
-        });
+        let mounts = sandbox::find(&tree.pids)
+            .filter(|_| !tree.intent().in_unit)
+            .map(|(pid, path)| {
+                (
+                    pid,
+                    format!(
+                        "its mounts differ from the machine's at {}",
+                        path.escape_ascii()
+                    ),
+                )
+            });
         Ok(Self(mounts.or_else(|| {
             let (pid, what) = sandbox_network::find(&tree.pids)?;
             Some((

@@ -16,7 +16,7 @@ use crate::transport::messages::Companion;
 pub(super) struct Admitted {
     pub(super) pid: u32,
     clocks: String,
-    mounts: Option<GuestMounts>,
+    pub(super) mounts: Option<GuestMounts>,
 }
 
 impl Admitted {

@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Asks systemd about the services that have programs, and decides what a park does with each. Blocks.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use crate::base::config::Checkpoints as Settings;
+use crate::checkpoint::units::{Role, Unit, confinement};
+use crate::process::hold::{Manager, for_each_manager};
+use crate::process::programs::Program;
+use crate::process::service::Service;
+use crate::process::stat::Stat;
+use crate::process::unit_file::{Properties, UnitFile};
+use crate::process::{job, proc};
+
+pub(super) const STARTED_ANEW: &str = "systemd or cron starts it anew";
+/// The most services of one user that return into their units.
+const MAX_OF_USER: usize = 64;
+/// The values that further properties must have: a new start may get another UID, has no watchdog, and would get more time.
+const USUAL: [(&str, &str); 3] = [
+    ("DynamicUser", "no"),
+    ("WatchdogUSec", "0"),
+    ("RuntimeMaxUSec", "infinity"),
+];
+
+/// What becomes of a service with programs.
+pub(super) enum Fate {
+    Kept(Box<Unit>),
+    /// Its programs are parked without it, for this reason.
+    Apart(Box<Unit>, String),
+    /// It ends with the machine, as this says.
+    Ends(String),
+}
+
+/// Whether these names from `ssid.toml` have that of a service of the machine, or of its template.
+pub(super) fn is_among(names: &[String], service: &Service) -> bool {
+    let stem = service.unit().split('@').next().and_then(Service::named);
+    let mut named = names.iter().filter_map(|name| Service::named(name));
+    service.user.is_none() && named.any(|one| one == *service || Some(one) == stem)
+}
+
+/// Whether a program in the service with the main process `main` is a person's work, and no part of that service. A spawner gives it
+/// a session of its own. One whose parent has gone is older than the service, or has clocks of its own from an earlier resume.
+pub(super) fn is_hosted(program: &Program, main: u32) -> bool {
+    let Some(stat) = Stat::of(program.pid).filter(|_| main != program.pid) else {
+        return false;
+    };
+    let clocks = |pid| fs::read_link(proc::directory(pid).join("ns/time")).ok();
+    match Service::of_cgroup(&proc::cgroup(stat.parent)) == program.service {
+        true => stat.session == program.pid && !job::LAUNCHERS.contains(&&*proc::comm(stat.parent)),
+        false => {
+            clocks(program.pid) != clocks(1)
+                || proc::started(main).is_none_or(|at| stat.started < at)
+        }
+    }
+}
+
+/// Whether the resume itself waits for a service at the boot.
+fn precedes_resume(file: &UnitFile) -> bool {
+    let words = [
+        "list-dependencies",
+        "--after",
+        "--all",
+        "--plain",
+        "ssid-resume.service",
+    ];
+    let text = Manager::new(&file.units, None).systemctl(&words);
+    text.unwrap_or_default()
+        .split_whitespace()
+        .any(|word| word == file.service.unit())
+}
+
+/// What becomes of a service if all its processes are to be parked.
+fn as_whole(file: &UnitFile, shown: &Properties, starts_at_boot: bool) -> Fate {
+    let service = &file.service;
+    let unusual = USUAL
+        .into_iter()
+        .find(|(name, usual)| shown.get(name) != *usual);
+    let unusual = unusual.map(|(name, _)| format!("{name}={}", shown.get(name)));
+    let transient = shown.is_transient().then(|| file.read_transient());
+    let why = match (shown.obstacle().or(unusual), transient.transpose()) {
+        _ if starts_at_boot && precedes_resume(file) => "starts before any resume".to_owned(),
+        _ if shown.main().is_none() => "has no main process".to_owned(),
+        (Some(what), _) => format!("has {what}"),
+        (_, Err(e)) => format!("cannot be read: {e}"),
+        (None, Ok(transient)) => {
+            let directories = shown.get("RuntimeDirectory").split_whitespace();
+            let directories = directories.filter(|_| service.user.is_none());
+            return Fate::Kept(Box::new(Unit {
+                signal_to_all: shown.signal_to_all(),
+                transient: transient.unwrap_or_default(),
+                directories: directories.map(str::to_owned).collect(),
+                ..Unit::new(service, Role::Whole)
+            }));
+        }
+    };
+    match shown.is_transient() {
+        true => Fate::Apart(
+            Box::new(Unit::new(service, Role::Apart)),
+            format!("its unit {} {why}", service.unit()),
+        ),
+        false => Fate::Ends(format!("its unit {} {why}", service.unit())),
+    }
+}
+
+fn fate_of(file: &UnitFile, shown: &Properties, settings: &Settings, programs: &[Program]) -> Fate {
+    let (service, main) = (&file.service, shown.main().unwrap_or(0));
+    let starts_at_boot = file.starts_by_itself(shown, 3);
+    let has_own = service.user.is_some() || !programs.iter().all(|one| is_hosted(one, main));
+    let mut fate = if is_among(&settings.spawners, service) && !precedes_resume(file) {
+        Fate::Kept(Box::new(Unit::new(service, Role::Spawner)))
+    } else if is_among(&settings.keep_services, service) || has_own && !starts_at_boot {
+        as_whole(file, shown, starts_at_boot)
+    } else if service.user.is_some() {
+        Fate::Ends(STARTED_ANEW.to_owned())
+    } else {
+        Fate::Kept(Box::new(Unit::new(service, Role::Host)))
+    };
+    if let Fate::Kept(unit) | Fate::Apart(unit, _) = &mut fate {
+        (unit.main, unit.starts_at_boot) = (main, starts_at_boot);
+        unit.is_hardened =
+            service.user.is_none() && unit.role != Role::Apart && confinement::is_hardened(shown);
+    }
+    fate
+}
+
+/// The fates of these services, each of which comes with its programs. `directory` has the units of systemd.
+pub(super) fn fates(
+    directory: &Path,
+    settings: &Settings,
+    services: BTreeMap<Service, Vec<Program>>,
+) -> BTreeMap<Service, Fate> {
+    let mut of_managers = BTreeMap::<_, Vec<_>>::new();
+    for (service, programs) in services {
+        let file = UnitFile::new(directory, &service);
+        of_managers
+            .entry(service.user)
+            .or_default()
+            .push((file, programs));
+    }
+    let settings = settings.clone();
+    let ask = move |user: Option<u32>, all: Vec<(UnitFile, Vec<Program>)>| {
+        let one = |(file, programs): (UnitFile, Vec<Program>)| {
+            let fate = fate_of(&file, &file.show().ok()?, &settings, &programs);
+            Some((file.service, fate))
+        };
+        let most = user.map_or(usize::MAX, |_| MAX_OF_USER);
+        Vec::from_iter(all.into_iter().take(most).map_while(one))
+    };
+    for_each_manager(of_managers, ask)
+        .into_iter()
+        .flatten()
+        .collect()
+}
