@@ -136,7 +136,7 @@ bench: test-deb vm ## measure the figures given in Documentation/
 # The programs that conduct the demos are built beside the rest.
 PREPARE_DEMO := vm/prepare '$(CARGO) build --quiet --locked --package ssi-tests'
 
-demo: ## show programs that move between three nodes, and a tmux that outlives a reboot
+demo: ## show a login and a tmux that outlive reboots, and programs that move between three nodes
 	@$(PREPARE_DEMO)
 	@tests/demo
 

@@ -4,12 +4,14 @@
 
 mod crash;
 mod crowd;
+pub mod login;
 mod park;
 mod protect;
 mod reboot;
 pub(crate) mod recorded;
 mod saved;
 mod stopped;
+mod unnoticed;
 
 use anyhow::{Context, Result, ensure};
 
@@ -95,6 +97,7 @@ pub fn tests() -> Vec<Test> {
         .chain(crash::tests())
         .chain(park::tests())
         .chain(reboot::tests())
+        .chain(unnoticed::tests())
         .chain(saved::tests())
         .chain(stopped::tests())
         .chain(protect::tests())

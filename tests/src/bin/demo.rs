@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The demonstration. A Python program in a terminal of n1 computes and prints, and is moved from node to node
-//! meanwhile. Then n1 is rebooted, and a user finds his work in tmux as he left it there. At last ordinary `ps`, `top`
-//! and `kill` on n1 work on the programs of all nodes, and the cluster evens its load out.
+//! The demonstration. An ssh login outlives the reboot of n1. A Python program in a terminal of n1 computes and prints,
+//! and is moved from node to node meanwhile. Then n1 is rebooted, and a user finds his work in tmux as he left it there.
+//! At last ordinary `ps`, `top` and `kill` on n1 work on the programs of all nodes, and the cluster evens its load out.
 //!
 //! The exit status is 0 only if no output was lost, repeated or wrong, tmux kept its processes and their data, and each
 //! tool showed the right processes.
@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use ssi_tests::checkpoint::login;
 use ssi_tests::cluster::balance;
 use ssi_tests::drain::work::{PROCESSES, WINDOWS, Work};
 use ssi_tests::harness::cluster::{Cluster, Kind, N1, N2, N3, Node, Shape};
@@ -106,6 +107,9 @@ fn demo() -> Result<()> {
         "They are up after {:.0} s.\n",
         start.elapsed().as_secs_f64()
     ));
+
+    login::outlives_reboot(&cluster, |text| println!("{text}"))?;
+    println!();
 
     let script = cluster.program(Kind::Script, "compute.py", &cluster.nodes())?;
     let steps = STEPS.to_string();

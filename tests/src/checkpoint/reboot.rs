@@ -23,12 +23,17 @@ pub(super) fn tests() -> Vec<Test> {
         single("reboot-unfit", "unfit_jobs"),
         Test::new("reboot-together", together).on(Leg::Single),
         Test::new("reboot-many", many).on(Leg::Single),
+        Test::new("reboot-hooks", hooks).on(Leg::Single),
+        Test::new("reboot-interrupted", interrupted).on(Leg::Single),
         Test::new("reboot-node", node),
+        Test::new("reboot-undrained", undrained),
+        Test::new("reboot-local", local),
+        Test::new("reboot-login", |c| super::login::outlives_reboot(c, |_| ())),
         Test::new("reboot-command", command).on(Leg::Pair),
     ]
 }
 
-fn sh(cluster: &Cluster, on: Node, steps: &str) -> Result<()> {
+pub(super) fn sh(cluster: &Cluster, on: Node, steps: &str) -> Result<()> {
     script::sh(cluster, on, STEPS)?;
     cluster.write(on, &format!("/home/user/reboot/{PROGRAM}"), 0o755, TALK)?;
     script::sh(cluster, on, &format!("{STEPS}\n{steps}")).map(drop)
@@ -62,6 +67,76 @@ fn node(cluster: &Cluster) -> Result<()> {
         talks four
         end_all"#;
     sh(cluster, N1, steps)?;
+    whole(cluster, N1, &["n1", "n2", "n3"])
+}
+
+/// Waits until a machine has shut down.
+pub(super) fn off(cluster: &Cluster, node: Node) -> Result<()> {
+    eventually(TYPED, || {
+        let machines = String::from_utf8(cluster.command(&["status"]).output()?.stdout)?;
+        Ok((!machines.contains(&format!("{node} off"))).then_some(machines))
+    })
+}
+
+/// A program gives up its device when the example of a hook asks it to.
+fn hooks(cluster: &Cluster) -> Result<()> {
+    cluster.write(
+        N1,
+        "/root/cuda",
+        0o755,
+        include_bytes!("../../../daemon/hooks/cuda"),
+    )?;
+    sh(cluster, N1, "with_hook")
+}
+
+/// A node that shuts down without a drain parks its programs.
+fn undrained(cluster: &Cluster) -> Result<()> {
+    sh(
+        cluster,
+        N1,
+        "start_counters; ssictl drain --self --detach-only --park",
+    )?;
+    boot(cluster, N1)?;
+    sh(cluster, N1, "soon none_is_parked; count_once; end_all")?;
+    whole(cluster, N1, &["n1", "n2", "n3"])
+}
+
+/// `ssid` is killed at each step of a park and of a resume. Then the power fails with all programs frozen.
+fn interrupted(cluster: &Cluster) -> Result<()> {
+    sh(cluster, N1, "start_counters")?;
+    let park = "ssictl drain --park";
+    for (before, command, moment) in [
+        ("", park, "has_part pages"),
+        ("", park, "has_frozen 1"),
+        ("", park, "has_frozen 3"),
+        ("", park, "has_ended_one"),
+        (park, "ssictl resume --parked", "pgrep -f ^ssi-stub"),
+        (park, "ssictl resume --parked", "runs_one"),
+    ] {
+        sh(
+            cluster,
+            N1,
+            &format!("{before}\nat_moment '{command}' '{moment}' 'pkill -KILL -x ssid'"),
+        )?;
+        cluster.start_daemon(N1)?;
+        sh(cluster, N1, "continue_counters; count_once")?;
+    }
+    sh(
+        cluster,
+        N1,
+        &format!("at_moment '{park}' 'has_frozen 3' 'pkill -STOP -x ssid'"),
+    )?;
+    boot(cluster, N1)?;
+    sh(
+        cluster,
+        N1,
+        "soon none_is_parked; continue_counters; count_once; end_all",
+    )
+}
+
+/// Work in `/scratch` is named or parked, and a job moves together with its ssh agent.
+fn local(cluster: &Cluster) -> Result<()> {
+    sh(cluster, N1, "local_work")?;
     whole(cluster, N1, &["n1", "n2", "n3"])
 }
 
@@ -100,10 +175,7 @@ fn command(cluster: &Cluster) -> Result<()> {
         N1,
         "setsid -f ssictl reboot --accept losses </dev/null >/var/tmp/said 2>&1",
     )?;
-    eventually(TYPED, || {
-        let machines = String::from_utf8(cluster.command(&["status"]).output()?.stdout)?;
-        Ok((!machines.contains("n1 off")).then_some(machines))
-    })?;
+    off(cluster, N1)?;
     cluster.start(N1)?;
     booted(cluster, N1)?;
     must_go_on()?;

@@ -218,6 +218,106 @@ unfit_jobs() {
     end_all
 }
 
+# The program has a device while its state is `running` or `locked`. In place of NVIDIA's tool, a script tells it that state.
+with_hook() {
+    mknod -m 622 /dev/nvidia9 c 1 11
+    trap 'rm -r /dev/nvidia9 /etc/ssid/hooks.d /usr/local/bin/cuda-checkpoint' EXIT
+    install -D -m 755 -t /etc/ssid/hooks.d /root/cuda
+    install -m 755 /dev/stdin /usr/local/bin/cuda-checkpoint <<END
+#!/bin/bash
+[ "\${@: -1}" = "\$(<$LOGS/gpu.pid)" ] || exit 1
+[ "\$1" = --get-state ] && exec tail -n 1 $LOGS/gpu.log
+echo "\$UID \$2" >>$LOGS/calls
+echo "\$2" >$LOGS/gpu.wish
+until [ ! -e $LOGS/gpu.wish ]; do sleep 0.1; done
+END
+    start gpu "exec python3 -uc 'import os, time
+device, states = open(\"/dev/nvidia9\", \"w\"), dict(lock=\"locked\", checkpoint=\"checkpointed\", restore=\"locked\", unlock=\"running\")
+print(\"running\")
+while not time.sleep(0.1):
+    if os.path.exists(\"$LOGS/gpu.wish\") and (wish := open(\"$LOGS/gpu.wish\").read().strip()):
+        device = None if wish == \"checkpoint\" else device or open(\"/dev/nvidia9\", \"w\")
+        print(states[wish]); os.remove(\"$LOGS/gpu.wish\")'"
+    soon says gpu running
+    is_back() {
+        test "$(xargs <$LOGS/calls)" = '1000 lock 1000 checkpoint 1000 restore 1000 unlock'
+        rm $LOGS/calls
+        says gpu running
+        find "/proc/$(pid gpu)/fd" -lname /dev/nvidia9 | grep -q .
+    }
+    { ssictl drain --park --dry-run 2>&1 || true; } | grep 'calls no hook'
+    test ! -e $LOGS/calls
+    ssictl drain --park --until-boot --end-unmovable | grep "^$(pid gpu) .* is parked"
+    ssictl resume --parked
+    is_back
+    user ssictl suspend "$(pid gpu)"
+    user ssictl resume "$(pid gpu)"
+    is_back
+    # No image can be written.
+    mount -o bind,ro /var/lib/ssid/images{,}
+    refused 'ead-only' user ssictl suspend "$(pid gpu)"
+    umount /var/lib/ssid/images
+    is_back
+    end_all
+}
+
+COUNTERS=(one two three)
+
+start_counters() {
+    for name in "${COUNTERS[@]}"; do
+        start "$name" "exec bash -c 'exec 3<> <(:); for ((n = 1; ; n++)); do echo \$n; read -rt 0.2 -u 3; done' counter"
+    done
+    talks "${COUNTERS[@]}"
+}
+
+# Each runs once, and has neither repeated nor left out a number.
+count_once() {
+    talks "${COUNTERS[@]}"
+    test "$(pgrep -cf 'done counter$')" = 3
+    for name in "${COUNTERS[@]}"; do awk '$0 != NR { exit 1 }' "$LOGS/$name.log"; done
+}
+
+# Each that does not run must have an image.
+continue_counters() {
+    ssictl resume --parked || true
+    for name in "${COUNTERS[@]}"; do kill -0 "$(pid "$name")" 2>/dev/null || ssictl restart "$(pid "$name")"; done
+    soon remove_images
+}
+
+has_part() { compgen -G "/var/lib/ssid/images/[1-9]*/$1"; }
+has_frozen() { set -- "$1" /run/ssid/frozen/*; [ -e "$2" ] && (($# > $1)); }
+has_ended_one() { ! kill -0 "$(pid one)" "$(pid two)" || ! kill -0 "$(pid three)"; }
+runs_one() { pgrep -f 'done counter$'; }
+
+# at_moment COMMAND CONDITION ACTION - starts the command, and acts as soon as the condition holds or the command has ended.
+at_moment() {
+    $1 &>/dev/null &
+    until $2 &>/dev/null || ! kill -0 $! 2>/dev/null; do :; done
+    $3
+    sleep 2
+}
+
+local_work() {
+    install -d -o user /scratch /scratch/old
+    trap 'rm -r /scratch' EXIT
+    sleep 3
+    start plain 'exec sleep infinity'
+    ssictl drain --self --dry-run --strict 2>&1 | grep 'user 1000 has files in /scratch'
+    start job 'exec env WORK=/scratch/old sleep infinity'
+    start agent 'exec ssh-agent -D -a /tmp/reboot.agent'
+    soon test -S /tmp/reboot.agent
+    start signer 'exec env SSH_AUTH_SOCK=/tmp/reboot.agent sleep infinity'
+    refused "$(pid job) sleep may work in /scratch" ssictl drain --self --dry-run --strict
+    said=$(ssictl drain --self --until-boot --park)
+    grep "^$(pid job) .* is parked" <<<"$said"
+    grep "^$(pid plain) .* moved to" <<<"$said"
+    grep "^$(pid signer) .* moved to .*together with $(pid agent)" <<<"$said"
+    ssictl resume --parked
+    ssictl node uncordon n1 --bring-back
+    end_all
+    rm -f /tmp/reboot.agent
+}
+
 asks_first() {
     ssictl reboot --if-needed | grep 'needs no reboot'
     refused 'only root' user ssictl reboot

@@ -1,0 +1,192 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+# shellcheck shell=bash disable=SC2016
+#
+# The steps of unnoticed.rs, which follow those of reboot.sh. People sit at a client, each at a window of its tmux, and work on n1.
+
+as_user() { runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 "$@"; }
+desk() { runuser -u user -- tmux -L desk "$@"; }
+shows() { desk capture-pane -p -t ":$1" | tee "$LOGS/window-$1.log" | grep -qE -- "$2"; }
+types() { desk send-keys -t ":$1" "${@:2}"; }
+
+# window NAME COMMAND PATTERN - opens a window, and waits until it shows that.
+window() {
+    desk has-session 2>/dev/null || desk new-session -d -x 150 -y 50 'exec sleep infinity'
+    desk new-window -n "$1" "$2; echo has ended with \$?; exec sleep infinity"
+    soon shows "$1" "$3"
+}
+
+# answers NAME COMMAND PATTERN - types a command into a window, and waits for its answer.
+answers() {
+    types "$1" -R "$2" Enter
+    soon shows "$1" "$3"
+}
+
+PLACE='echo "at $$ $(tty) $mark $(cut -d: -f3 /proc/self/cgroup) $(loginctl show-session self -P RemoteHost -P State | xargs) ."'
+
+prepare_logins() {
+    echo 'user ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/user
+    id bob &>/dev/null || useradd --create-home --shell /bin/bash --password '*' bob
+    cp /etc/ssh/authorized/{user,bob}
+    start echo "exec python3 $TALK serve 7101"
+    soon says echo listens
+}
+
+log_in() {
+    window idle 'ssh -L 7200:127.0.0.1:7101 n1' '\$ ?$'
+    answers idle "mark=here; $PLACE" '^at .* here .*session-.* active'
+    grep '^at ' "$LOGS/window-idle.log" >"$LOGS/place"
+    window root 'ssh -t n1 sudo -i' '# ?$'
+    window vim 'ssh -t n1 tmux new-session vim -u NONE notes' 'notes'
+    types vim i 'before the reboot'
+    window bob 'ssh bob@n1' '\$ ?$'
+    window leaves 'ssh -o ServerAliveInterval=10 n1' '\$ ?$'
+    answers leaves "for ((n = 0; ; n++)); do echo \$n | tee -a $LOGS/left.log; sleep 1; done" '^1$'
+    head -c 3M /dev/urandom >"$LOGS/data"
+    window rsync "rsync --bwlimit=2 --progress $LOGS/data n1:$LOGS/data" '%'
+    outside forwarded 127.0.0.1 7200
+    talks forwarded
+}
+
+check_logins() {
+    answers idle "$PLACE" '^at .* \.$'
+    grep '^at ' "$LOGS/window-idle.log" | diff "$LOGS/place" -
+    answers root 'echo "I am $(id -un)"' '^I am root'
+    types vim ', and after it' Escape ':w' Enter
+    soon shows vim written
+    test "$(as_user ssh n1 cat notes)" = 'before the reboot, and after it'
+    talks forwarded
+    lacks 'has ended' desk capture-pane -p -t :rsync
+}
+
+lock_bob_at_shutdown() { systemd-run -q -p RemainAfterExit=yes -p 'ExecStop=usermod --lock bob' true; }
+
+# The client of one login has given up, and the user of another one was locked.
+check_lost_logins() {
+    soon bash -c 'ssictl reboot status | grep -q "its login has not come back"'
+    talks left
+    ssictl reboot status | grep -A 3 '^bob:' | grep 'is locked'
+    test -z "$(pgrep -u bob -x bash)"
+}
+
+log_out() {
+    local session
+    session=$(grep -o 'session-[0-9]*' "$LOGS/place")
+    pkill -f "$TALK 127.0.0.1"
+    types idle exit Enter
+    soon shows idle 'has ended with 0'
+    soon as_user ssh n1 "! loginctl show-session ${session#*-}"
+    for _ in {1..6}; do soon shows rsync 'has ended' && break; done
+    shows rsync 'has ended with 0'
+    as_user ssh n1 cat "$LOGS/data" | cmp - "$LOGS/data"
+}
+
+# counting NAME - prints a script that counts in the log of that name.
+counting() { echo "echo \$\$ >$LOGS/$1.pid; n=0; while sleep 1; do n=\$((n + 1)); echo \$n >>$LOGS/$1.log; done"; }
+
+start_units() {
+    for name in user system at cron boot; do counting $name >"$LOGS/$name.sh"; done
+    systemctl start user@1000
+    as_user systemd-run --user --unit job -p MemoryMax=90M -p Restart=always -p "ExecStopPost=touch $LOGS/stopped" sh "$LOGS/user.sh"
+    systemd-run --uid user -p MemoryMax=80M -p RuntimeDirectory=job -p PrivateTmp=yes -p ProtectSystem=full -p PrivateDevices=yes \
+        -p PermissionsStartOnly=yes -p MemoryDenyWriteExecute=yes -p IPAddressDeny=any sh -c "echo kept | tee /run/job/file >/tmp/private; exec sh $LOGS/system.sh"
+    as_user systemd-run --user --unit timed -p RuntimeMaxSec=1d -p Restart=always -p "ExecStopPost=touch $LOGS/stopped" sleep 5006
+    as_user at now <<<"sh $LOGS/at.sh"
+    as_user crontab - <<<"@reboot flock -n $LOGS/boot.lock sh $LOGS/boot.sh
+* * * * * flock -n $LOGS/cron.lock sh $LOGS/cron.sh"
+    talks user system at cron
+    for name in user system at cron; do cat "/proc/$(pid $name)/cgroup"; done >"$LOGS/cgroups"
+}
+
+limit_of() { cat "/sys/fs/cgroup$(cut -d : -f 3 "/proc/$(pid "$1")/cgroup")/memory.max"; }
+
+check_units() {
+    talks user system at cron boot
+    for name in user system at cron; do
+        cat "/proc/$(pid $name)/cgroup"
+        sort -c -n -u "$LOGS/$name.log" >&2
+    done | diff "$LOGS/cgroups" -
+    test "$(pgrep -cfx "sh $LOGS/boot.sh") $(pgrep -cfx '.*sleep 5006')" = '1 1'
+    test "$(limit_of user) $(limit_of system) $(</run/job/file)" = "$((90 << 20)) $((80 << 20)) kept"
+    test ! -e "$LOGS/stopped" -a ! -e /tmp/private
+    local root
+    root=/proc/$(pid system)/root
+    test "$(<"$root/tmp/private")" = kept -a ! -e "$root/dev/vda" -a ! -w "$root/etc"
+    as_user systemctl --user is-active job
+    systemctl is-active "$(basename "$(<"/proc/$(pid system)/cgroup")")"
+}
+
+# They are units like any other: they clean up, and their names become free.
+stop_units() {
+    soon bash -c '! compgen -G "/run/user/1000/systemd/user/*.d/*anchor*" && ! compgen -G "/run/systemd/system/*.d/*anchor*"'
+    as_user crontab -r
+    as_user systemctl --user stop job
+    systemctl stop "$(basename "$(<"/proc/$(pid system)/cgroup")")"
+    test -e "$LOGS/stopped" -a ! -e "/proc/$(pid user)" -a ! -e "/proc/$(pid system)" -a ! -e /run/job
+    as_user systemd-run --user --unit job true
+}
+
+start_database() {
+    echo "listen_addresses = '*'" >"$(echo /etc/postgresql/*/main)/conf.d/all.conf"
+    echo 'host all postgres samenet trust' >>"$(echo /etc/postgresql/*/main)/pg_hba.conf"
+    systemctl enable --now postgresql
+    soon pg_isready
+}
+
+# The name service has modules, and does not know this user.
+with_stranger() {
+    systemd-run -q --scope setpriv --reuid 4242 --regid 4242 --clear-groups setsid -f sleep 5005 </dev/null &>/dev/null
+    ssictl reboot --dry-run | grep '^user 4242: '
+    pkill -u 4242
+}
+
+name_database() {
+    ssictl reboot --dry-run | grep 'postgresql@.* has clients on other machines'
+    printf '[checkpoints]\nkeep_services = ["postgresql"]\n' >>/etc/ssid/ssid.toml
+    systemctl restart ssid
+    ssictl reboot --dry-run | grep 'is kept with its old libraries'
+}
+
+begin_transaction() {
+    window psql 'psql -h n1 -U postgres' '=#'
+    answers psql 'begin; create table t (n int); insert into t values (41); ' 'INSERT 0 1'
+}
+
+commit_transaction() {
+    answers psql 'update t set n = n + 1; commit; ' 'COMMIT'
+    test "$(psql -h n1 -U postgres -Atc 'select n from t')" = 42
+}
+
+check_database() {
+    soon bash -c '! compgen -G "/etc/systemd/system/*.d/*parked*"'
+    systemctl restart postgresql
+    soon pg_isready
+    test "$(runuser -u postgres -- psql -Atc 'select n from t')" = 42
+}
+
+hub() { python3 "$LOGS/hub.py" "$@"; }
+
+start_hub() {
+    id anna &>/dev/null || useradd --create-home --shell /bin/bash --password '*' anna
+    mkdir -p /etc/jupyterhub
+    hub configuration >>/etc/jupyterhub/jupyterhub_config.py
+    systemctl enable --now jupyterhub
+}
+
+# A job works below a mount that no boot makes again.
+start_on_fuse() {
+    as_user mkdir -p /home/user/far
+    systemd-run -q --scope --slice=user-1000.slice runuser -u user -- sshfs n2:/tmp /home/user/far
+    start far "exec sh -c 'while sleep 1; do echo x >>\$0/out; done' /home/user/far"
+    start open 'exec sleep infinity >/home/user/far/open'
+    soon as_user test -s /home/user/far/out
+}
+
+check_fuse() {
+    ssictl reboot status | grep "waits: $(pid far) "
+    refused '/home/user/far is not mounted' as_user ssictl resume "$(pid far)"
+    test -z "$(ls /home/user/far)"
+    as_user sshfs n2:/tmp /home/user/far
+    as_user ssictl resume "$(pid far)"
+    as_user ssictl resume "$(pid open)"
+    kill "$(pid far)" "$(pid open)"
+}
