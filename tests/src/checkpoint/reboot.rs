@@ -21,6 +21,7 @@ pub(super) fn tests() -> Vec<Test> {
         single("reboot-connections", "both_directions"),
         single("reboot-once", "only_once"),
         single("reboot-unfit", "unfit_jobs"),
+        single("reboot-fuse", "on_fuse"),
         Test::new("reboot-together", together).on(Leg::Single),
         Test::new("reboot-many", many).on(Leg::Single),
         Test::new("reboot-hooks", hooks).on(Leg::Single),

@@ -261,6 +261,30 @@ while not time.sleep(0.1):
     end_all
 }
 
+# One job knows the path of a mount of its user. The other has a file open there, which ssid does not examine.
+on_fuse() {
+    local far=/tmp/reboot.far
+    chmod 666 /dev/fuse
+    install -d -o user $far /var/tmp/reboot.files
+    setsid -f socat TCP-LISTEN:7300,bind=127.0.0.1,reuseaddr,fork EXEC:/usr/lib/openssh/sftp-server </dev/null &>/dev/null
+    mount_it() { user sshfs -o directport=7300 127.0.0.1:/var/tmp/reboot.files $far; }
+    soon mount_it
+    start open "exec sleep infinity >>$far/open"
+    start later "exec sh -c 'while sleep 1; do echo x >>\$0/later; done' $far"
+    soon test -s /var/tmp/reboot.files/later
+    refused "$(pid open) sleep (user 1000) stays: $far/open" ssictl drain --park
+    kill "$(pid open)"
+    soon umount $far
+    refused "$far is not mounted" user ssictl resume "$(pid later)"
+    test -z "$(ls $far)"
+    mount_it
+    user ssictl resume "$(pid later)"
+    umount --lazy $far
+    pkill -x socat
+    end_all
+    rm -r $far /var/tmp/reboot.files
+}
+
 COUNTERS=(one two three)
 
 start_counters() {

@@ -177,7 +177,6 @@ start_on_fuse() {
     as_user mkdir -p /home/user/far
     systemd-run -q --scope --slice=user-1000.slice runuser -u user -- sshfs n2:/tmp /home/user/far
     start far "exec sh -c 'while sleep 1; do echo x >>\$0/out; done' /home/user/far"
-    start open 'exec sleep infinity >/home/user/far/open'
     soon as_user test -s /home/user/far/out
 }
 
@@ -187,6 +186,5 @@ check_fuse() {
     test -z "$(ls /home/user/far)"
     as_user sshfs n2:/tmp /home/user/far
     as_user ssictl resume "$(pid far)"
-    as_user ssictl resume "$(pid open)"
-    kill "$(pid far)" "$(pid open)"
+    kill "$(pid far)"
 }
