@@ -11,10 +11,11 @@ use crate::harness::suite::{Leg, Test};
 use crate::install::installed::setup::{FILES, booted, install, reboot_with, set_up};
 
 const STEPS: &str = include_str!("unnoticed.sh");
-const HUB: &[u8] = include_bytes!("../../guest/checkpoint/hub.py");
+const PROGRAM: &str = "unnoticed.py";
+const HUB: &[u8] = include_bytes!("../../guest/checkpoint/unnoticed.py");
 
 pub(super) fn tests() -> Vec<Test> {
-    vec![Test::new("reboot-unnoticed", unnoticed).on(Leg::Pair)]
+    vec![Test::new("unnoticed", unnoticed).on(Leg::Pair)]
 }
 
 fn sh(cluster: &Cluster, on: Node, steps: &str) -> Result<()> {
@@ -31,7 +32,7 @@ fn unnoticed(cluster: &Cluster) -> Result<()> {
     cluster.on_all(&cluster.nodes(), |on| {
         booted(cluster, on)?;
         sh(cluster, on, "")?;
-        cluster.write(on, "/home/user/reboot/hub.py", 0o644, HUB)
+        cluster.write(on, &format!("/home/user/reboot/{PROGRAM}"), 0o644, HUB)
     })?;
     packages::bring(cluster, N1, FILES, &cluster.sh(N1, "uname -r")?)?;
     set_up(cluster, N1)?;
@@ -55,14 +56,15 @@ fn unnoticed(cluster: &Cluster) -> Result<()> {
     booted(cluster, N1)?;
     run(&[
         (N2, "check_logins"),
-        (N2, "hub goes-on"),
+        (N2, "hub goes-on user; hub goes-on anna"),
         (N1, "check_units; check_lost_logins; check_fuse"),
     ])?;
 
     reboot_with(cluster, N1, Some(packages::releases()?[0]))?;
     run(&[
         (N2, "check_logins; commit_transaction"),
-        (N2, "hub goes-on; hub end"),
+        (N2, "hub goes-on user; hub end user"),
+        (N2, "hub goes-on anna; hub end anna"),
         (N1, "check_units; stop_units; check_database"),
         (N2, "log_out"),
     ])

@@ -163,7 +163,7 @@ check_database() {
     test "$(runuser -u postgres -- psql -Atc 'select n from t')" = 42
 }
 
-hub() { python3 "$LOGS/hub.py" "$@"; }
+hub() { python3 "$LOGS/unnoticed.py" "$@"; }
 
 start_hub() {
     id anna &>/dev/null || useradd --create-home --shell /bin/bash --password '*' anna

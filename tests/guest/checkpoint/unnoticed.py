@@ -88,19 +88,17 @@ def begin(user):
     count(user)
 
 
-def goes_on():
-    for user in USERS:
-        soon(lambda: is_ready(user))
-        first = count(user)
-        soon(lambda: count(user) > first)
+def goes_on(user):
+    soon(lambda: is_ready(user))
+    first = count(user)
+    soon(lambda: count(user) > first)
 
 
-def end():
-    for user in USERS:
-        ask(f"user/{user}/api/contents/enough", "PUT", dict(type="file", format="text", content=""))
-        assert run(user, "count > 0 and secret == os.getpid()", "execute_result")["data"]["text/plain"] == "True"
-        ask(f"hub/api/users/{user}/server", "DELETE")
-        soon(lambda: not ask(f"hub/api/users/{user}")["servers"])
+def end(user):
+    ask(f"user/{user}/api/contents/enough", "PUT", dict(type="file", format="text", content=""))
+    assert run(user, "count > 0 and secret == os.getpid()", "execute_result")["data"]["text/plain"] == "True"
+    ask(f"hub/api/users/{user}/server", "DELETE")
+    soon(lambda: not ask(f"hub/api/users/{user}")["servers"])
 
 
 {"configuration": lambda: print(CONFIGURATION), "begin": begin, "goes-on": goes_on, "end": end}[sys.argv[1]](*sys.argv[2:])
