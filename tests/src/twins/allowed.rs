@@ -70,7 +70,7 @@ mod tests {
         let list = text().unwrap();
         let is_prose = |line: &&str| !line.starts_with("    ");
         let made: String = list.split_inclusive('\n').filter(is_prose).collect();
-        let page = "Documentation/admin/differences.md";
+        let page = "Documentation/reference/differences.md";
         assert!(
             fs::read_to_string(top().unwrap().join(page)).unwrap() == made,
             "run: grep -v '^    ' tests/guest/twin/allowed.txt >{page}"
