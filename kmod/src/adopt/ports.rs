@@ -22,13 +22,18 @@ fn has_own_port(socket: &Saved) -> bool {
     )
 }
 
-/// Whether a socket has a TCP connection whose other end is not among `inside`, and not on this machine.
+/// Whether a socket has a TCP connection whose other end is not among `inside`, and belongs to another machine or program.
 fn is_outside(socket: &Saved, inside: &Connections) -> bool {
-    let ends = socket.ends();
-    socket.stage() != Stage::Datagrams && ends.lead_out() && inside.get(&ends.reversed()).is_none()
+    let (ends, stage) = (socket.ends(), socket.stage());
+    let has_peer = match stage {
+        Stage::Connected => true,
+        Stage::Ending if Connection::find(ends.reversed()).is_some_and(|c| !c.is_over()) => true,
+        _ => ends.lead_out() || gate::holds(&ends),
+    };
+    stage != Stage::Datagrams && has_peer && inside.get(&ends.reversed()).is_none()
 }
 
-/// Resets the connections of a stored image to other machines, unless they have waited behind the gate for this arrival. Returns
+/// Resets the outside connections of a stored image, unless they have waited behind the gate for this arrival. Returns
 /// the new states, and the connections that go on.
 #[inline(never)]
 fn settle_outside(states: &[u8], tape: &Tape) -> Result<(KVVec<u8>, Connections)> {
@@ -46,7 +51,7 @@ fn settle_outside(states: &[u8], tape: &Tape) -> Result<(KVVec<u8>, Connections)
                 one.write_reset(&mut new)?;
                 continue;
             }
-            ends.add_to(&mut kept)?;
+            kept.try_create_and_insert(ends, (), GFP_KERNEL)?;
         }
         let taken = whole.get(..whole.len().saturating_sub(rest.len()));
         new.extend_from_slice(taken.ok_or(EBADMSG)?, GFP_KERNEL)?;
@@ -122,7 +127,7 @@ pub(super) fn restore(
             return Err(EADDRINUSE);
         }
     }
-    let ports = Ports::stop(sockets, connections, false)?;
+    let ports = Ports::stop(sockets, connections, outside, false)?;
     ports.restore(states)?;
     Ok(ports)
 }

@@ -12,11 +12,17 @@ use crate::sys::sync::slot::Slot;
 use kernel::sync::atomic::{Atomic, Relaxed};
 use kernel::sync::{new_mutex, Arc, Mutex};
 
+/// A gate that is shut for some connections.
+struct Shut {
+    /// Their parked ends. One between two parked programs has two, and waits for both.
+    held: Connections,
+    _gate: Gate,
+}
+
 #[pin_data]
 struct State {
-    /// It exists only while it is shut for a connection.
     #[pin]
-    gate: Mutex<Option<Gate>>,
+    gate: Mutex<Option<Shut>>,
     /// When it opens by itself, by the clock of alarms.
     until_ns: Atomic<u64>,
 }
@@ -52,10 +58,9 @@ pub fn shut(more: &[ConnectionEnds], for_ms: u32) -> Result {
     let state = STATE.get().ok_or(ESHUTDOWN)?;
     change(|all| {
         for one in more {
-            Ends::from(one).add_to(all)?;
+            all.try_create_and_insert(Ends::from(one), (), GFP_KERNEL)?;
         }
-        // Each connection is there in both directions.
-        if all.keys().count() > 2 * MAX_GATED {
+        if all.keys().count() > MAX_GATED {
             return Err(E2BIG);
         }
         let wanted_ns = now_ns().saturating_add(u64::from(for_ms).saturating_mul(1_000_000));
@@ -75,13 +80,18 @@ pub fn open(some: &[ConnectionEnds]) -> Result {
     change(|all| {
         for one in ends() {
             all.remove(&one);
-            all.remove(&one.reversed());
         }
         Ok(())
     })?;
-    ends()
-        .filter_map(Connection::find)
-        .for_each(|one| one.resume());
+    let passing = ends().filter(|one| !holds(&one.reversed()));
+    for one in passing.flat_map(|one| [one, one.reversed()]) {
+        match Connection::find(one) {
+            Some(own) if one.are_loopback() && Connection::find(one.reversed()).is_none() => {
+                own.lose_peer()
+            }
+            own => own.iter().for_each(Connection::resume),
+        }
+    }
     Ok(())
 }
 
@@ -92,14 +102,14 @@ pub fn open_all() {
     }
 }
 
-/// Whether the gate is shut for a connection.
+/// Whether the gate is shut for this end of a connection.
 pub fn holds(ends: &Ends) -> bool {
     STATE.get().is_some_and(|state| {
         state
             .gate
             .lock()
             .as_ref()
-            .is_some_and(|gate| gate.has(ends))
+            .is_some_and(|shut| shut.held.get(ends).is_some())
     })
 }
 
@@ -107,11 +117,14 @@ pub fn holds(ends: &Ends) -> bool {
 #[inline(never)]
 fn change(edit: impl FnOnce(&mut Connections) -> Result) -> Result {
     let state = STATE.get().ok_or(ESHUTDOWN)?;
-    let (mut gate, mut all) = (state.gate.lock(), Connections::new());
-    for one in gate.iter().flat_map(Gate::connections) {
-        all.try_create_and_insert(*one, (), GFP_KERNEL)?;
+    let (mut gate, mut held) = (state.gate.lock(), Connections::new());
+    for one in gate.iter().flat_map(|shut| shut.held.keys()) {
+        held.try_create_and_insert(*one, (), GFP_KERNEL)?;
     }
-    edit(&mut all)?;
-    *gate = (!all.is_empty()).then(|| Gate::of_node(all)).transpose()?;
+    edit(&mut held)?;
+    let mut both = Connections::new();
+    held.keys().try_for_each(|one| one.add_to(&mut both))?;
+    let new = (!both.is_empty()).then(|| Gate::of_node(both));
+    *gate = new.transpose()?.map(|_gate| Shut { held, _gate });
     Ok(())
 }

@@ -76,6 +76,8 @@ fn serve(m: &Leaving, tape: &Tape, movers: &Movers, last: Kind) -> Judged<()> {
                     &contents(m, &movers.own, ask.number.get(), ask.offset.get())?,
                 )?;
             }
+            // That is how a dry run ends.
+            (Kind::Abort, _) => return Err(Refusal::about(Reason::Unreachable, 0)),
             _ => return Err(EPROTO.into()),
         }
     }

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
 //! Which sockets of the node's own network go along with processes that leave for good: those for which the target has addresses, and
-//! whose peers do not stay. Processes that return to this machine also keep their connections to other machines.
+//! whose peers do not stay. Processes that return to this machine also keep their connections to other machines and programs.
 
 use super::{Judged, OwnFiles, Refusal, Together};
 use crate::image::OwnKind;
+use crate::link::gate;
 use crate::process::untied::uses_home_network;
 use crate::proto::uapi::{ConnectionEnds, Reason};
 use crate::sys::fs::file::Held;
@@ -117,12 +118,28 @@ impl Candidates<'_> {
                 None => stage == Stage::Ending,
             }
     }
+
+    /// Whether this is a connection to another program of this machine that goes along. That one may be parked already.
+    fn keeps_local(&self, ends: &Ends, stage: Stage) -> bool {
+        self.together.target.is_same_machine
+            && matches!(stage, Stage::Connected | Stage::Ending)
+            && ends.are_loopback()
+            && (!self.is_inside(ends, stage) || gate::holds(&ends.reversed()))
+    }
+}
+
+/// The connections that go along.
+pub(super) struct Moving {
+    /// In both directions.
+    all: Connections,
+    /// See [`Ports::outside`].
+    outside: Connections,
 }
 
 impl OwnFiles {
     /// Leaves the sockets here whose peers stay. Returns the connections that move, if the processes change their network.
     #[inline(never)]
-    pub(super) fn choose_ports(&mut self, together: &Together<'_>) -> Result<Option<Connections>> {
+    pub(super) fn choose_ports(&mut self, together: &Together<'_>) -> Result<Option<Moving>> {
         if !together.change_network() {
             return Ok(None);
         }
@@ -134,11 +151,14 @@ impl OwnFiles {
         for file in &self.inet_sockets()? {
             all.add(&Inet::of(file)?)?;
         }
-        let mut moving = Connections::new();
+        let (mut moving, mut outside) = (Connections::new(), Connections::new());
         for (ends, stage) in all.connected.iter() {
-            if together.keeps_outside(*ends, *stage) || all.is_inside(ends, *stage) {
-                ends.add_to(&mut moving)?;
+            if together.keeps_outside(*ends, *stage) || all.keeps_local(ends, *stage) {
+                outside.try_create_and_insert(*ends, (), GFP_KERNEL)?;
+            } else if !all.is_inside(ends, *stage) {
+                continue;
             }
+            ends.add_to(&mut moving)?;
         }
         let moves = |s: Inet<'_>| match (s.stage(), s.ends()) {
             (Stage::Unconnected | Stage::Listening, _) => true,
@@ -155,16 +175,19 @@ impl OwnFiles {
                 moving.try_create_and_insert(ends.as_listener(), (), GFP_KERNEL)?;
             }
         }
-        Ok(Some(moving))
+        Ok(Some(Moving {
+            all: moving,
+            outside,
+        }))
     }
 
-    /// The connections to other machines that go along.
+    /// The connections to other machines and programs that go along.
     ///
     /// # Errors
     /// `ENOMEM`.
     pub fn outside(&self) -> Result<KVVec<ConnectionEnds>> {
         let mut all = KVVec::new();
-        for ends in self.ports.iter().flat_map(|ports| ports.outside()) {
+        for ends in self.ports.iter().flat_map(|ports| ports.outside.keys()) {
             all.push(ends.into(), GFP_KERNEL)?;
         }
         Ok(all)
@@ -174,10 +197,10 @@ impl OwnFiles {
     #[inline(never)]
     pub(super) fn stop_ports(
         &mut self,
-        moving: Option<Connections>,
+        moving: Option<Moving>,
         together: &Together<'_>,
     ) -> Judged<()> {
-        let stopped = moving.map(|all| Ports::stop(self.inet_sockets()?, all, true));
+        let stopped = moving.map(|m| Ports::stop(self.inet_sockets()?, m.all, m.outside, true));
         self.ports = stopped.transpose().map_err(|e| match e {
             e if e == EBUSY => Refusal {
                 is_passing: true,
@@ -190,7 +213,6 @@ impl OwnFiles {
             e => e.into(),
         })?;
         if let Some(ports) = &mut self.ports {
-            ports.has_outside = together.target.is_same_machine;
             ports
                 .names
                 .extend_from_slice(together.names, GFP_KERNEL)

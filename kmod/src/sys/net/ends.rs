@@ -175,6 +175,11 @@ impl Ends {
         self.peer_port != 0 && self.peer != self.local && !is_here(self.peer)
     }
 
+    /// Whether both addresses are those of the loopback interface.
+    pub fn are_loopback(&self) -> bool {
+        is_everywhere(self.local) && is_everywhere(self.peer)
+    }
+
     /// The same on another node. Each address must be among the `names`, or be one that every node has.
     pub fn renamed(mut self, stage: Stage, names: &[NewName]) -> Option<Self> {
         let is_udp = u16::from(stage == Stage::Datagrams);
@@ -359,6 +364,15 @@ impl Connection {
             c::lock_sock(sk);
             (*sk).__sk_common.set_skc_reuse(reuse);
             c::release_sock(sk);
+        }
+    }
+
+    /// Has it notice that its peer is gone. One that has sent all would never ask.
+    pub fn lose_peer(&self) {
+        match self.is_in(c::TCPF_FIN_WAIT2) {
+            // SAFETY: It is referenced. Any state will do.
+            true => drop(unsafe { c::tcp_abort(self.0.as_ptr(), c::ECONNRESET as c_int) }),
+            false => self.resume(),
         }
     }
 

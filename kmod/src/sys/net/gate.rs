@@ -153,16 +153,6 @@ impl Gate {
         Self::close(Network::of_node(), Some(only))
     }
 
-    /// The single connections that it stops, in both directions.
-    pub fn connections(&self) -> impl Iterator<Item = &Ends> {
-        self.rule.only.iter().flat_map(Connections::keys)
-    }
-
-    /// Whether a connection is one of those.
-    pub fn has(&self, ends: &Ends) -> bool {
-        self.rule.only.iter().any(|only| only.get(ends).is_some())
-    }
-
     /// Stops all traffic, or `only` some connections. Peers send again what is dropped meanwhile.
     #[inline(never)]
     pub(super) fn close(network: Network, only: Option<Connections>) -> Result<Self> {

@@ -129,24 +129,30 @@ pub struct Ports {
     pub are_here: bool,
     /// The names with which they are saved.
     pub names: KVVec<NewName>,
-    /// Whether connections to other machines are among them. These keep their names.
-    pub has_outside: bool,
+    /// The connections whose other ends belong to other machines or programs. These keep their names.
+    pub outside: Connections,
 }
 
 impl Ports {
-    /// Stops the connections. `are_here` says whether they exist on this node, or are about to be restored.
+    /// Stops the connections, but touches no other end of those that lead `outside`. `are_here` says whether they exist on this node, or are about to be restored.
     ///
     /// # Errors
     /// `EBUSY` when one of them is in its handshake; `EADDRINUSE` when one exists that should not; `EINVAL`; `ENOMEM`.
     #[inline(never)]
-    pub fn stop(sockets: KVVec<Held>, stopped: Connections, are_here: bool) -> Result<KBox<Self>> {
+    pub fn stop(
+        sockets: KVVec<Held>,
+        stopped: Connections,
+        outside: Connections,
+        are_here: bool,
+    ) -> Result<KBox<Self>> {
         let network = Network::of_node();
         let is_ours = |f| network.has(f) && Inet::of(f).is_ok_and(|s| s.obstacle().is_none());
         if !sockets.iter().all(is_ours) {
             return Err(EINVAL);
         }
         let mut connections = KVVec::new();
-        for ends in stopped.keys().filter(|ends| ends.peer_port != 0) {
+        let is_own = |ends: &&Ends| ends.peer_port != 0 && outside.get(&ends.reversed()).is_none();
+        for ends in stopped.keys().filter(is_own) {
             connections.push(*ends, GFP_KERNEL)?;
         }
         let gate = (!stopped.is_empty()).then(|| Gate::close(network, Some(stopped)));
@@ -167,7 +173,7 @@ impl Ports {
                 gate,
                 are_here,
                 names: KVVec::new(),
-                has_outside: false,
+                outside,
             },
             GFP_KERNEL,
         )?)
@@ -178,12 +184,6 @@ impl Ports {
             .iter()
             .copied()
             .filter_map(Connection::find)
-    }
-
-    /// The connections to other machines.
-    pub fn outside(&self) -> impl Iterator<Item = &Ends> {
-        let all = self.connections.iter();
-        all.filter(|ends| self.has_outside && ends.begin_here() && ends.lead_out())
     }
 
     /// The states of the sockets, and of those connections that have no file, in at most `max` bytes.
@@ -203,7 +203,7 @@ impl Ports {
             let mut rest = &*states;
             let one = Saved::take(&mut rest)?;
             let bytes = states.len() - rest.len();
-            let kept = Some(one.ends()).filter(|ends| self.has_outside && ends.lead_out());
+            let kept = Some(one.ends()).filter(|ends| self.outside.get(ends).is_some());
             let ends = kept.or_else(|| one.ends().renamed(one.stage(), &self.names));
             ends.ok_or(EOPNOTSUPP)?
                 .store(states, one.0.family == c::PF_INET6);
