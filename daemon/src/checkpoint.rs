@@ -97,6 +97,7 @@ pub(crate) struct Images {
     restores: park::temporary::Restores,
     barrier: park::barrier::Barrier,
     held: hangup::Held,
+    reloads: units::reloads::Reloads,
     is_shutting_down: AtomicBool,
 }
 
@@ -134,6 +135,7 @@ impl Images {
             restores: park::temporary::Restores::default(),
             barrier: park::barrier::Barrier::default(),
             held: hangup::Held::default(),
+            reloads: units::reloads::Reloads::default(),
             is_shutting_down: AtomicBool::new(false),
         })
     }

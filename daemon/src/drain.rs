@@ -419,7 +419,8 @@ impl Drainer {
     ) -> Result<(), Failure> {
         let (programs, staying) = self.programs(plan, named).await?;
         send_all(to, Vec::from_iter(staying.into_iter().map(Progress::from))).await;
-        let local = Arc::new(blocking(LocalWork::find).await?);
+        let all = programs.clone();
+        let local = Arc::new(blocking(move || LocalWork::find(&all)).await?);
         let programs = self.without_parked(moves, programs, &local, to).await?;
         let moving = programs.clone();
         send_all(to, blocking(move || local.reports(&moving)).await?).await;

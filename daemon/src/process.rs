@@ -27,6 +27,7 @@ pub mod queues;
 pub mod service;
 pub mod sockets;
 pub mod stat;
+pub mod tcp;
 pub mod ties;
 pub mod unit_file;
 pub mod unix_peers;

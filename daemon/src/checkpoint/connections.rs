@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The TCP connections of parked programs to other machines wait behind the module's gate, and go on once.
+//! The TCP connections of parked programs to other machines and programs wait behind the module's gate, and go on once.
 //!
 //! A second start would send other data under the same sequence numbers and nonces. So the right to go on is a file beside the
 //! image, which no export or copy contains, and which counts only while the image is parked. Without it, the module gives the
@@ -21,6 +21,8 @@ use crate::base::command;
 use crate::base::config::Config;
 use crate::membership::local_state::Machine;
 use crate::module::gate;
+use crate::process::clients::Reached;
+use crate::process::object::{Object, Protocol};
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
 /// The format of the file.
@@ -146,27 +148,43 @@ pub fn shut_gate_at_boot(config: &Config) {
     super::units::sessions::skip_ids(&store);
 }
 
-/// Has the connections of a frozen program wait for its resume.
-pub(super) fn hold(claim: &Claim, uid: u32, ends: &[ConnectionEnds]) -> Result<()> {
+/// Those of these connections that lead to a process of this machine which is not among the parked `peers`. A boot ends them.
+pub(super) fn to_others(ends: &[ConnectionEnds], peers: &Reached) -> Vec<Object> {
+    let lost = |Connection { local, peer }| {
+        (peer.ip().is_loopback() && !peers.contains(&(local, peer))).then(|| Object::Socket {
+            protocol: Protocol::Tcp,
+            own: Some(local.to_string()),
+            peer: Some(peer.to_string()),
+        })
+    };
+    ends.iter().map(Connection::of).filter_map(lost).collect()
+}
+
+/// Has the connections of a frozen program wait for its resume. Any local user can connect to it, so the local ones are left out if
+/// there are too many. Returns whether all wait.
+pub(super) fn hold(claim: &Claim, uid: u32, ends: &[ConnectionEnds]) -> Result<bool> {
     let heads = claim.store.heads();
     let own = heads
         .iter()
         .filter(|head| charged(head.uid) == charged(uid));
     let own = own.filter_map(|head| Waiting::read(&claim.store, &head.id));
-    if own.map(|one| one.connections.len()).sum::<usize>() + ends.len() > MAX_OF_USER {
+    let room = MAX_OF_USER.saturating_sub(own.map(|one| one.connections.len()).sum());
+    let mut connections = Vec::from_iter(ends.iter().map(Connection::of));
+    connections.retain(|one| ends.len() <= room || !one.peer.ip().is_loopback());
+    if connections.len() > room {
         return Err(unavailable(format!("its user has more than {MAX_OF_USER}")));
     }
     let waiting = Waiting {
         format: FORMAT,
         machine: Machine::this(),
         parked_ms: now_ms(),
-        connections: ends.iter().map(Connection::of).collect(),
+        connections,
     };
     let text = serde_json::to_vec(&waiting).map_err(std::io::Error::other)?;
     claim.write(CONNECTIONS, &text)?;
     waiting
         .shut_gate()
-        .then_some(())
+        .then_some(waiting.connections.len() == ends.len())
         .ok_or_else(|| unavailable("the gate cannot be shut"))
 }
 
@@ -182,9 +200,7 @@ impl Images {
         let is_own = head.purpose() == Purpose::Parked && is_parked(&self.store, &claim.id);
         let Some(waiting) = Waiting::read(&self.store, &claim.id).filter(|_| is_own) else {
             let has_lost = is_own && claim.path(LOST_CONNECTIONS).exists();
-            notes.extend(
-                has_lost.then(|| "it has lost its connections to other machines".to_owned()),
-            );
+            notes.extend(has_lost.then(|| "it has lost its TCP connections".to_owned()));
             return false;
         };
         let is_shut = waiting.shut_gate();

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
@@ -23,6 +23,8 @@ use crate::transport::messages::checkpoint::{Deed, ImageRequest, Purpose};
 const HELD_FOR: Duration = Duration::from_mins(16);
 /// The time for a program that ends with its input.
 const GRACE: Duration = Duration::from_secs(3);
+/// The time for a busy systemd to wait for a program that was suspended.
+const REAPED_IN: Duration = Duration::from_mins(2);
 /// The most descriptors that are held for one login. sshd allows ten channels.
 const MAX_FILES: usize = 32;
 
@@ -138,21 +140,30 @@ impl Images {
     async fn part_from_login(self: &Arc<Self>, pid: u32) -> super::error::Result<()> {
         let this = Arc::clone(self);
         let order = Order::new(vec![pid], User::ROOT, Purpose::Suspended);
+        let head = on_thread(move || this.suspend(order)).await?;
         let mut ask = ImageRequest {
             deed: Deed::Restart.into(),
-            id: on_thread(move || this.take(order)).await?.id,
+            id: head.id.clone(),
             ..ImageRequest::default()
         };
         ask.about.pid = pid;
-        let mut heads = Box::pin(self.ask(self.here.own, User::ROOT, ask))
-            .await?
-            .heads;
+        let until = Instant::now() + REAPED_IN;
+        let resumed = loop {
+            match Box::pin(self.ask(self.here.own, User::ROOT, ask.clone())).await {
+                Err(e) if e.declined_as() == Some("pid-in-use") && Instant::now() < until => {}
+                resumed => break resumed,
+            }
+        };
+        let (mut heads, fate) = match resumed {
+            Ok(answer) => (
+                answer.heads,
+                "runs on without: see `ssictl attach`".to_owned(),
+            ),
+            Err(e) => (vec![head], format!("waits for `ssictl resume {pid}`: {e}")),
+        };
         for head in &mut heads {
-            head.notes.insert(
-                0,
-                "its login has not come back, and it runs on without: see `ssictl attach`"
-                    .to_owned(),
-            );
+            head.notes
+                .insert(0, format!("its login has not come back, and it {fate}"));
         }
         let this = Arc::clone(self);
         Ok(crate::this_node::blocking(move || this.note_resumed(&heads)).await?)

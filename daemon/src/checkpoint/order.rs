@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::units::{Unit, confinement};
 use crate::base::user::User;
 use crate::migration::intent::Intent;
+use crate::process::clients::Reached;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
 pub(super) struct Order {
@@ -23,6 +24,8 @@ pub(super) struct Order {
     /// In a park: its services, and the first processes of the programs in this image.
     pub units: Arc<[Unit]>,
     pub programs: Vec<u32>,
+    /// In a park: the local connections whose other ends are parked, too.
+    pub peers: Arc<Reached>,
     /// Has the purpose, and the ID if there is one already.
     pub head: Head,
 }
@@ -38,6 +41,7 @@ impl Order {
             share: None,
             units: Arc::default(),
             programs: Vec::new(),
+            peers: Arc::default(),
             head: Head {
                 purpose: purpose.into(),
                 ..Head::default()

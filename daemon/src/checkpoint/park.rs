@@ -3,6 +3,7 @@
 //! Puts programs on the disk for a reboot, and resumes them afterwards.
 
 pub(super) mod barrier;
+mod forecast;
 mod queue;
 mod report;
 mod resume;

@@ -18,7 +18,7 @@ use super::files::closed::{save_journals, save_unfinished};
 use super::files::mount_points;
 use super::files::note::Noting;
 use super::files::rights::Rights;
-use super::files::saved::save_temporary;
+use super::files::saved::{foresee_private_losses, save_temporary};
 use super::format::{Detail, Part, Use};
 use super::frozen::{mark, outcome};
 use super::order::Order;
@@ -87,30 +87,27 @@ impl Recording<'_> {
         }
         self.noting
             .note(&summary, true, &mut self.writer, &mut self.detail)?;
+        for lost in connections::to_others(&outside, &self.order.peers) {
+            self.plan.about("descriptors").leave_open(lost);
+        }
+        if self.plan.intent.returns {
+            self.add_units(&summary)?;
+        }
         if self.order.is_dry {
             // So the processes run when this returns.
             tape.write(Kind::Abort, &[], &[])?;
             tape.read(&mut buffer)?;
             self.noting
                 .note(&summary, false, &mut self.writer, &mut self.detail)?;
+            let notes = foresee_private_losses(self.noting.view)?;
+            self.plan
+                .about("temporary_files")
+                .tell(Fate::Lost, "a temporary file", notes);
             self.head.notes = self.plan.sentences(Fate::Kept);
             return Ok((self.head, summary.pids));
         }
-        if !outside.is_empty()
-            && let Err(e) = connections::hold(self.claim, self.head.uid, &outside)
-        {
-            connections::open_gate(&self.claim.store, &self.claim.id);
-            let note = format!("it loses its connections to other machines: {}", e.0);
-            self.plan
-                .about("descriptors")
-                .tell(Fate::Lost, "its connections", [note]);
-        }
-        if self.plan.intent.returns {
-            let members = (self.head.uid, &summary.pids);
-            let notes = Units::write(self.claim, &self.order.units, &self.order.programs, members)?;
-            self.plan
-                .about("temporary_files")
-                .tell(Fate::Lost, "its runtime directory", notes);
+        if !outside.is_empty() {
+            self.hold(&outside);
         }
         let view = self.noting.view;
         let appenders = &self.images.appenders;
@@ -146,6 +143,34 @@ impl Recording<'_> {
             search();
         }
         Ok((self.finish(&summary, &records)?, summary.pids))
+    }
+
+    /// Has the TCP connections to other machines and programs wait behind the gate.
+    fn hold(&mut self, outside: &[ConnectionEnds]) {
+        let note = match connections::hold(self.claim, self.head.uid, outside) {
+            Ok(true) => return,
+            Ok(false) => "it loses its local TCP connections: its user has too many".to_owned(),
+            Err(e) => {
+                connections::open_gate(&self.claim.store, &self.claim.id);
+                format!("it loses its TCP connections: {}", e.0)
+            }
+        };
+        self.plan
+            .about("descriptors")
+            .tell(Fate::Lost, "its connections", [note]);
+    }
+
+    /// Notes the units and sessions into which parked processes return.
+    fn add_units(&mut self, summary: &Summary) -> Result<()> {
+        let members = (self.head.uid, &summary.pids);
+        let (units, notes) = Units::of(&self.order.units, &self.order.programs, members);
+        self.plan
+            .about("temporary_files")
+            .tell(Fate::Lost, "its runtime directory", notes);
+        match units.filter(|_| !self.order.is_dry) {
+            Some(units) => units.write(self.claim),
+            None => Ok(()),
+        }
     }
 
     /// The processes may have changed since they were described.

@@ -275,7 +275,7 @@ impl Images {
                 let units = Units::read(&self.store, &claim.id).unwrap_or_default();
                 claim.remove()?;
                 if head.purpose() == Purpose::Parked {
-                    units.release(&self.units, &self.store);
+                    self.reload(units.release(&self.units, &self.store));
                 }
                 self.drop_files(&head.files);
                 answer([head])
@@ -295,7 +295,7 @@ impl Images {
     }
 
     /// Stores a program and ends it, between its [`hooks`].
-    fn suspend(&self, order: Order) -> Result<Head> {
+    pub(super) fn suspend(&self, order: Order) -> Result<Head> {
         let (user, mut roots) = (order.user, order.roots.clone());
         roots.retain(|pid| !order.is_dry && (user.is_admin || proc::belongs_to(*pid, user.uid)));
         let failures = {

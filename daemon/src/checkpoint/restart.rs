@@ -26,7 +26,7 @@ use super::reader::Reader;
 use super::records::Summary;
 use super::rewrite::Changes;
 use super::store::{Claim, sha256};
-use super::units::Units;
+use super::units::{Unit, Units};
 use super::{Images, hooks, lock, wait};
 use crate::base::clock::now_ms;
 use crate::membership::sites::loans;
@@ -42,6 +42,9 @@ use crate::transport::messages::{Place, Prepare, Prepared};
 
 /// How long a process that was just killed may keep its PID.
 const FREE_IN: Duration = Duration::from_secs(3);
+
+/// How long a reload of units waits for other restarts.
+const OTHERS_IN: Duration = Duration::from_secs(45);
 
 /// A keeper makes room for its process.
 pub(super) fn is_keeper(pid: u32) -> bool {
@@ -224,7 +227,7 @@ impl Images {
                 format!("process {} is being restarted already", head.pid),
             ));
         }
-        let _starting = Starting(self, head.pid);
+        let starting = Starting(self, head.pid);
         if self.is_shutting_down.load(SeqCst) {
             return Err(declined("image-busy", "this machine shuts down"));
         }
@@ -236,8 +239,27 @@ impl Images {
         }
         let started = self.restart_into(&units, image, head, ask, has_rival);
         self.here.incoming.lend(image.detail.request.token, None);
-        units.settle(&self.units, &self.store);
+        let changed = units.settle(&self.units, &self.store);
+        drop(starting);
+        if !changed.is_empty() {
+            // The other restarts may be waiting for this one.
+            self.barrier.end(&head.id, false);
+        }
+        self.reload(changed);
         started
+    }
+
+    /// Has the managers of these units read them again, when the other restarts are done or have had [`OTHERS_IN`].
+    pub(super) fn reload(&self, changed: Vec<Unit>) {
+        if changed.is_empty() {
+            return;
+        }
+        self.reloads.add(changed);
+        let until = Instant::now() + OTHERS_IN;
+        while !lock(&self.ids.starting).is_empty() && Instant::now() < until {
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        self.reloads.finish(&self.units);
     }
 
     fn restart_into(
@@ -274,7 +296,7 @@ impl Images {
             .map(|id| format!("it has lost group {id}"))
             .collect();
         notes.extend(self.restore_files(head, &ask.files)?);
-        let prepare = || units.prepare(&self.units, &mut request);
+        let prepare = || units.prepare(&self.units, &mut request, ask.force && ask.about.is_admin);
         let mounts = self.barrier.with_systemd(units.are_roots(), prepare)?;
         let mut changes = Changes {
             lost_groups,
@@ -369,16 +391,11 @@ impl Images {
             notes.extend(failure.map(|e| format!("its login has no session: {e}")));
         }
         if started.is_ok() && head.is_once() && !occasion.is_crossing {
-            let roots = request
-                .companions
-                .iter()
-                .map(|one| one.pid)
-                .chain([head.pid]);
-            notes.extend(
-                hooks::resume(&Vec::from_iter(roots))
-                    .into_iter()
-                    .map(|failure| failure.1),
-            );
+            // A login may have ended at once, and left its programs behind.
+            let is_root =
+                |pid: &u32| proc::parent(*pid).is_some_and(|up| !summary.pids.contains(&up));
+            let roots = Vec::from_iter(summary.pids.iter().copied().filter(is_root));
+            notes.extend(hooks::resume(&roots).into_iter().map(|failure| failure.1));
         }
         let (first, said) = started?;
         notes.extend(said);

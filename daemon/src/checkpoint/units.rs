@@ -8,6 +8,7 @@ pub(super) mod confinement;
 pub(super) mod enter;
 pub(super) mod leave;
 mod markers;
+pub(super) mod reloads;
 mod runtime;
 pub(super) mod sessions;
 
@@ -62,6 +63,9 @@ pub(super) struct Unit {
     pub starts_at_boot: bool,
     /// See [`confinement`].
     pub is_hardened: bool,
+    /// The places at which only its processes have a mount.
+    #[serde(default)]
+    pub mounts: BTreeSet<String>,
     /// The names in its `RuntimeDirectory=`, if it is a service of the machine.
     pub directories: Vec<String>,
     pub files: Vec<RuntimeFile>,
@@ -85,9 +89,19 @@ impl Unit {
         (self.user, self.name.as_str()) == (service.user, service.unit())
     }
 
+    /// What tells it from others.
+    fn key(&self) -> (Option<u32>, String) {
+        (self.user, self.name.clone())
+    }
+
+    fn service(&self) -> Option<Service> {
+        Service::new(self.user, &self.name)
+    }
+
     /// `directory` has the units of systemd.
     fn file(&self, directory: &Path) -> Option<UnitFile> {
-        Service::new(self.user, &self.name).map(|service| UnitFile::new(directory, &service))
+        self.service()
+            .map(|service| UnitFile::new(directory, &service))
     }
 
     /// Whether this image starts it.
@@ -129,13 +143,12 @@ impl Units {
     }
 
     /// Notes where the processes `pids` of the user `uid` are, which stand still. `kept` are the services of the whole park, and
-    /// `programs` the first processes of those programs that are not idle. Returns notes about what is lost.
-    pub(super) fn write(
-        claim: &Claim,
+    /// `programs` the first processes of those programs that are not idle. Most are in nothing that counts. Also returns notes about what is lost.
+    pub(super) fn of(
         kept: &[Unit],
         programs: &[u32],
         (uid, pids): (u32, &BTreeSet<u32>),
-    ) -> Result<Vec<String>> {
+    ) -> (Option<Self>, Vec<String>) {
         let (mut services, mut notes) = (Vec::<Unit>::new(), Vec::new());
         for &pid in pids {
             let cgroup = proc::cgroup(pid);
@@ -155,7 +168,7 @@ impl Units {
                     ..unit.clone()
                 };
                 notes.extend(runtime::save(&mut unit));
-                notes.extend(confinement::losses(&unit, pid));
+                notes.extend(confinement::note_mounts(&mut unit, pid));
                 services.push(unit);
             }
         }
@@ -183,13 +196,13 @@ impl Units {
             is_users: !tops.is_empty() && others.iter().all(is_users),
             services,
         };
-        if !this.services.is_empty() || !tops.is_empty() {
-            claim.write(
-                UNITS,
-                &serde_json::to_vec(&this).map_err(std::io::Error::other)?,
-            )?;
-        }
-        Ok(notes)
+        let counts = !this.services.is_empty() || !tops.is_empty();
+        (counts.then_some(this), notes)
+    }
+
+    pub(super) fn write(&self, claim: &Claim) -> Result<()> {
+        let text = serde_json::to_vec(self).map_err(std::io::Error::other)?;
+        claim.write(UNITS, &text)
     }
 }
 

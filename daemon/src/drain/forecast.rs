@@ -181,16 +181,10 @@ pub(crate) async fn of_park(
 
 /// The connection to `ssid`, if only the process `asker` has one among `members`. Blocks.
 fn connection_of(asker: u32, members: &[u32]) -> Option<Object> {
-    let name = Object::client_of(DEFAULT_SOCKET);
-    let has_one = |pid: u32| {
-        let mut open = ties::open_here(pid).into_iter();
-        open.any(|file| {
-            file.name.starts_with(b"socket:")
-                && ties::connection(pid, file.fd).as_ref() == Some(&name)
-        })
-    };
-    let has_other = members.iter().any(|pid| *pid != asker && has_one(*pid));
-    (!has_other).then_some(name)
+    let has_other = members
+        .iter()
+        .any(|pid| *pid != asker && ties::talks_to_daemon(*pid));
+    (!has_other).then(|| Object::client_of(DEFAULT_SOCKET))
 }
 
 impl Drainer {

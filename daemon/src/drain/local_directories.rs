@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
+use std::iter::repeat;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -47,9 +48,13 @@ const MAX_ENTRIES: usize = 50_000;
 /// The time for all of them, because a drain may have a deadline.
 const LOOK_IN: Duration = Duration::from_secs(10);
 
-/// By UID and directory of `/`: when one of the user's files there was changed last, in seconds since 1970.
 #[derive(Debug, Default)]
-pub(super) struct LocalWork(BTreeMap<u32, BTreeMap<PathBuf, i64>>);
+pub(super) struct LocalWork {
+    /// By UID and directory of `/`: when one of the user's files there was changed last, in seconds since 1970.
+    changed: BTreeMap<u32, BTreeMap<PathBuf, i64>>,
+    /// The directories of `/` that were not searched to the end.
+    unsearched: BTreeSet<PathBuf>,
+}
 
 /// The directories that this machine serves by NFS. Other nodes have them, too.
 fn exported() -> BTreeSet<PathBuf> {
@@ -66,7 +71,11 @@ fn is_remote(mount: &Mounted, all: &[Mounted]) -> bool {
 }
 
 impl LocalWork {
-    pub(super) fn find() -> Self {
+    /// Looks for the files that these programs would leave behind.
+    pub(super) fn find(programs: &[Program]) -> Self {
+        if programs.is_empty() {
+            return Self::default();
+        }
         let (all, mut skipped) = (mounts::of(1), exported());
         let remote = all.iter().filter(|mount| is_remote(mount, &all));
         skipped.extend(remote.map(|mount| mount.place().to_owned()));
@@ -82,22 +91,25 @@ impl LocalWork {
             (Self::default(), BTreeMap::new(), Instant::now() + LOOK_IN);
         let tops = inside(Path::new("/")).filter(|_| !skipped.contains(Path::new("/")));
         let mut todo = VecDeque::from_iter(tops.map(|top| (top.clone(), top)));
-        while let Some((top, path)) = todo.pop_front().filter(|_| Instant::now() < until) {
+        while let Some((top, path)) = todo.pop_front() {
+            if Instant::now() > until && !skipped.contains(&path) {
+                this.unsearched.insert(top);
+                continue;
+            }
             let Some(Ok(found)) = (!skipped.contains(&path)).then(|| path.symlink_metadata())
             else {
                 continue;
             };
             if found.is_dir() {
                 let budget = budgets.entry(top.clone()).or_insert(0..MAX_ENTRIES);
-                todo.extend(
-                    inside(&path)
-                        .zip(budget)
-                        .map(|entry| (top.clone(), entry.0)),
-                );
+                let entries = inside(&path).zip(&mut *budget);
+                todo.extend(entries.map(|entry| (top.clone(), entry.0)));
+                this.unsearched
+                    .extend((budget.start == MAX_ENTRIES).then(|| top.clone()));
             }
             if is_person(found.uid()) && !found.is_symlink() {
                 let newest = this
-                    .0
+                    .changed
                     .entry(found.uid())
                     .or_default()
                     .entry(top)
@@ -110,17 +122,22 @@ impl LocalWork {
 
     /// The directory in which a program may work: it was told of it, or its user's files there have changed since its start.
     pub(super) fn used_by(&self, program: &Program) -> Option<&Path> {
-        let places = self.0.get(&program.uid)?;
+        let places = self.changed.get(&program.uid).into_iter().flatten();
+        let places = Vec::from_iter(places.chain(self.unsearched.iter().zip(repeat(&i64::MIN))));
+        places.first()?;
         let age_s = Stat::of(program.pid)?.age().as_secs();
         let started_s = (now_ms() / 1000).saturating_sub(age_s + 1).cast_signed();
-        let mentioned = proc::mentioned_paths(&proc::family(program.pid));
+        let mentioned = proc::mentioned_paths(&proc::family(program.pid), proc::TOLD);
         let is_used = |(top, changed_s): &(&PathBuf, &i64)| {
             **changed_s >= started_s
                 || mentioned
                     .iter()
                     .any(|path| proc::path(path).starts_with(top))
         };
-        places.iter().find(is_used).map(|place| place.0.as_path())
+        places
+            .into_iter()
+            .find(is_used)
+            .map(|place| place.0.as_path())
     }
 
     /// A warning about each of these programs, which are to move, that may work in such a directory. And a note about their
@@ -138,11 +155,18 @@ impl LocalWork {
                 users.remove(uid);
             }
         }
-        for (uid, places) in self.0.iter().filter(|of| users.contains(of.0)) {
+        for (uid, places) in self.changed.iter().filter(|of| users.contains(of.0)) {
             let names =
                 Vec::from_iter(places.keys().map(|top| top.display().to_string())).join(", ");
             all.push(notes(format!(
                 "user {uid} has files in {names}, which stay on this machine"
+            )));
+        }
+        for top in self.unsearched.iter().filter(|_| !programs.is_empty()) {
+            let why = "is too large to be searched to the end";
+            let top = top.display();
+            all.push(notes(format!(
+                "{top} {why}: any user may have files there, which stay on this machine"
             )));
         }
         all

@@ -27,6 +27,7 @@ use crate::placement::reports::{
     Reports, ToCaller, reporting, send_all, stays_for, warns, warns_user,
 };
 use crate::process::bonds::Tables;
+use crate::process::clients::Reached;
 use crate::process::object::{Object, Protocol};
 use crate::process::programs::Program;
 use crate::this_node::blocking;
@@ -174,8 +175,9 @@ async fn park(
     parked
 }
 
-/// Whether a park keeps a thing that a move would lose: what is on the local disks, and connections to other machines.
-fn outlasts_park(object: &Object) -> bool {
+/// Whether a park keeps a thing that a move would lose: what is on the local disks, and connections to other machines and to the
+/// services that are `served`.
+fn outlasts_park(object: &Object, served: &Reached) -> bool {
     match object {
         Object::File(path) => !path.starts_with("/dev/"),
         Object::WorkingDirectory(_) | Object::OpenDirectory(_) => true,
@@ -184,10 +186,13 @@ fn outlasts_park(object: &Object) -> bool {
             own,
             peer,
         } => {
-            let address =
-                |name: &Option<String>| Some(name.as_ref()?.parse::<SocketAddr>().ok()?.ip());
-            address(peer)
-                .is_none_or(|peer| !peer.to_canonical().is_loopback() && Some(peer) != address(own))
+            let address = |name: &Option<String>| {
+                let name = name.as_ref()?.parse::<SocketAddr>().ok()?;
+                Some(SocketAddr::new(name.ip().to_canonical(), name.port()))
+            };
+            address(own).zip(address(peer)).is_none_or(|(own, peer)| {
+                !peer.ip().is_loopback() && peer.ip() != own.ip() || served.contains(&(own, peer))
+            })
         }
         _ => false,
     }
@@ -201,7 +206,13 @@ impl Drainer {
         convoy: &[Program],
         plan: &MovePlan,
     ) -> bool {
-        plan.losses().iter().any(outlasts_park) && self.reserve_park(moves, convoy).await
+        let is_kept = |roster: &Arc<Roster>| {
+            let losses = plan.losses();
+            losses
+                .iter()
+                .any(|lost| outlasts_park(lost, &roster.served))
+        };
+        moves.roster.as_ref().is_some_and(is_kept) && self.reserve_park(moves, convoy).await
     }
 
     /// What a park would store of this node now.

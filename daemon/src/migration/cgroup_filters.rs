@@ -55,6 +55,19 @@ struct Setting {
     value: String,
 }
 
+/// The names of the settings that filter a cgroup.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    SETTINGS
+        .into_iter()
+        .map(|s| s.0)
+        .filter(|name| *name != ACCOUNTING)
+}
+
+/// Whether a value that systemd shows for such a setting is not its default.
+pub fn is_set(value: &str) -> bool {
+    !["", "no", "auto"].contains(&value.trim_start_matches('~'))
+}
+
 /// The units around the guests of a user.
 fn slices(uid: u32) -> [String; 3] {
     ["-", "user", &format!("user-{uid}")].map(|name| format!("{name}.slice"))
@@ -76,7 +89,7 @@ fn settings(units: &[String]) -> Vec<Setting> {
             let words = Vec::from_iter(BTreeSet::from_iter(list.split_whitespace())).join(" ");
             let value = format!("{}{words}", value.strip_suffix(list)?);
             let unit = unit.to_owned();
-            (!["", "no", "auto"].contains(&list)).then_some(Setting {
+            is_set(list).then_some(Setting {
                 unit,
                 name,
                 kinds,
@@ -135,10 +148,11 @@ fn ask_kernel(cgroup: &str) -> io::Result<(BTreeSet<u32>, bool)> {
     Ok((attached, is_restricted))
 }
 
-/// The restrictions that a cgroup has from the slices of `uid`, or else one that no guest can have. Blocks.
-fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
+/// The restrictions that a cgroup has from the slices of `uid`, or else one that no guest can have. For a process that returns
+/// `into_unit`, systemd makes all again that it knows of. Blocks.
+fn of_cgroup(cgroup: &str, uid: u32, into_unit: bool) -> Result<BTreeSet<String>, String> {
     let mut attached = match ask_kernel(cgroup) {
-        Ok((attached, false)) => attached,
+        Ok((attached, is_restricted)) if into_unit || !is_restricted => attached,
         Ok(_) => return Err("filters it by RestrictFileSystems=".to_owned()),
         // Host tests have no right to ask.
         Err(_) if cfg!(test) => BTreeSet::new(),
@@ -155,8 +169,9 @@ fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
             break;
         }
     }
-    let (all, kept) = (settings(&units), slices(uid));
+    let (mut all, kept) = (settings(&units), slices(uid));
     attached.retain(|kind| !all.iter().any(|s| s.kinds.contains(kind)));
+    all.retain(|_| !into_unit);
     match all
         .iter()
         .find(|s| s.name != ACCOUNTING && !kept.contains(&s.unit))
@@ -167,19 +182,21 @@ fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
     }
 }
 
-/// The restrictions that a target must have for these processes. The root is the first one. Blocks.
+/// The restrictions that a target must have for these processes. The root is the first one. They may return `into_unit`. Blocks.
 ///
 /// # Errors
 /// A refusal, if one of them would be less confined on any other node.
-pub fn needed_by(pids: &[u32]) -> Result<Vec<String>, Failure> {
+pub fn needed_by(pids: &[u32], into_unit: bool) -> Result<Vec<String>, Failure> {
     let uid = pids.first().and_then(|root| wrappers::owner_of(*root));
     let (mut seen, mut needed) = (BTreeSet::new(), BTreeSet::new());
     for &pid in pids {
         let cgroup = proc::cgroup(pid);
         if seen.insert(cgroup.clone()) {
-            needed.extend(of_cgroup(&cgroup, uid.unwrap_or(0)).map_err(|what| {
-                Failure::of_member(Reason::Confined, pid, &format!("its cgroup {what}"))
-            })?);
+            needed.extend(
+                of_cgroup(&cgroup, uid.unwrap_or(0), into_unit).map_err(|what| {
+                    Failure::of_member(Reason::Confined, pid, &format!("its cgroup {what}"))
+                })?,
+            );
         }
     }
     Ok(Vec::from_iter(needed))

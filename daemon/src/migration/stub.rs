@@ -19,6 +19,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use rustix::fs::{SealFlags, fcntl_add_seals};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
 
 use crate::base::oom;
 use crate::migration::logins;
@@ -32,6 +33,8 @@ use crate::sys::{self, Within};
 const IMAGE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/stub"));
 /// The token of a stub that is a keeper.
 const KEEPER: u64 = 0;
+/// How long the stub of a stored process waits for its scope. After a boot, systemd is busy.
+const SCOPE_FOR_STORED_IN: Duration = Duration::from_secs(50);
 /// Ended children are also looked for this often, in case a signal was missed.
 const REAP_EVERY: Duration = Duration::from_secs(30);
 /// Children that are reaped without a pause. A guest can start children of this daemon (`CLONE_PARENT`), and must not keep
@@ -73,6 +76,9 @@ pub enum Error {
     /// The process would stand still, because an administrator has frozen all processes of its user.
     #[error("{0} is frozen")]
     Frozen(String),
+    /// A stored process would run without the limits of its user.
+    #[error("systemd does not take it into {0}")]
+    NoScope(String, #[source] io::Error),
 }
 
 /// A stub that is to be started.
@@ -84,6 +90,8 @@ pub struct NewStub {
     pub uid: u32,
     /// Whether this node is the home of the process.
     pub is_home: bool,
+    /// Whether the process comes from an image. Then it waits longer for its scope, and does not do without that.
+    pub is_stored: bool,
     /// The migration for which it offers itself to the module.
     pub token: u64,
     /// The thread IDs that it reserves, if it is a keeper.
@@ -175,16 +183,37 @@ impl Stubs {
         }
         // The process may listen in `/run/user/UID`, so the session comes first.
         logins::keep(new.uid).await;
+        let created = self.start_in_new(scope, scopes, new);
+        match new.is_stored {
+            true => timeout(SCOPE_FOR_STORED_IN, created)
+                .await
+                .unwrap_or_else(|e| Err(Error::NoScope(scope.slice(), e.into()))),
+            false => created.await,
+        }
+    }
+
+    /// Starts a stub, and creates its scope around it.
+    async fn start_in_new(
+        self: &Arc<Self>,
+        scope: UserScope,
+        scopes: &tokio::sync::Mutex<Creator>,
+        new: &NewStub,
+    ) -> Result<(), Error> {
         let mut creator = scopes.lock().await;
         // Another arrival may have created the scope meanwhile.
-        if !self.start_in(Some(scope), new).await? {
-            // systemd would take the stub into the scope in spite of this limit.
-            if let Some((unit, max)) = scope.full() {
-                return Err(Error::Full { unit, max });
-            }
-            self.start_in(None, new).await?;
-            creator.create(scope, new.pid).await;
+        if self.start_in(Some(scope), new).await? {
+            return Ok(());
         }
+        // systemd would take the stub into the scope in spite of this limit.
+        if let Some((unit, max)) = scope.full() {
+            return Err(Error::Full { unit, max });
+        }
+        self.start_in(None, new).await?;
+        if new.is_stored {
+            let created = scope.create(&scope.cgroup(), Vec::new(), new.pid).await;
+            return created.map_err(|e| Error::NoScope(scope.slice(), io::Error::other(e)));
+        }
+        creator.create(scope, new.pid).await;
         Ok(())
     }
 
@@ -198,6 +227,7 @@ impl Stubs {
             pid,
             uid: 0,
             is_home: true,
+            is_stored: false,
             token: KEEPER,
             threads: threads.to_vec(),
             clocks: "monotonic 0 0\n".to_owned(),
@@ -366,6 +396,7 @@ mod tests {
     fn a_missing_device_is_named() {
         let stubs = Stubs::new("/nonexistent/ssi").unwrap();
         let new = NewStub {
+            is_stored: false,
             pid: 1,
             uid: 0,
             is_home: false,

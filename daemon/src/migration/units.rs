@@ -15,6 +15,7 @@ use unum_api::failure::Failure;
 
 use super::user_scope::{CGROUPS, Creator, UserScope};
 use super::{cgroup_filters, cgroups, logins};
+use crate::process::cgroup_limits::members;
 use crate::process::hold::Hold;
 use crate::process::service::Service;
 use crate::process::unit_file::{OF_GUEST, Properties, UnitFile};
@@ -73,14 +74,7 @@ impl Drop for Claim {
 }
 
 fn note_of(service: &Service) -> PathBuf {
-    file_in(TAKEN, service)
-}
-
-fn file_in(directory: &str, service: &Service) -> PathBuf {
-    let manager = service
-        .user
-        .map_or("system".to_owned(), |uid| uid.to_string());
-    Path::new(directory).join(format!("{manager}-{}", service.unit()))
+    service.file_in(TAKEN)
 }
 
 /// The unit of this service, if the last guest that it has taken had the main process `main`, and has not moved on.
@@ -112,18 +106,12 @@ pub(crate) fn transfer(
     Ok(())
 }
 
-/// The processes in a cgroup.
-fn members(cgroup: &str) -> Vec<u32> {
-    let text = fs::read_to_string(format!("{CGROUPS}{cgroup}/cgroup.procs")).unwrap_or_default();
-    text.lines().filter_map(|pid| pid.parse().ok()).collect()
-}
-
 /// A file in [`CHANGING`]. It is removed with this value.
 struct Change(PathBuf);
 
 impl Change {
     fn begin(service: &Service, main: u32, scope: UserScope) -> io::Result<Self> {
-        let path = file_in(CHANGING, service);
+        let path = service.file_in(CHANGING);
         fs::create_dir_all(CHANGING)?;
         fs::write(&path, format!("{main} {} {}", scope.uid, scope.is_home))?;
         Ok(Self(path))
@@ -208,7 +196,7 @@ impl Entry {
     /// Completes such an entry if the unit has some of the processes, and otherwise stops the anchor. Blocks.
     pub(crate) fn settle(&self, hold: Option<&Hold>) -> io::Result<()> {
         let unit = &self.unit;
-        let _change = Change(file_in(CHANGING, &unit.service));
+        let _change = Change(unit.service.file_in(CHANGING));
         let shown = unit.show()?;
         let first = shown.get("MainPID").parse().unwrap_or(0);
         if shown.get("ExecStart").contains("--anchor") || anchor::main_of(first).is_some() {
@@ -255,7 +243,7 @@ pub(super) async fn leave(pids: Vec<u32>, is_admin: bool) -> Result<Claim, Failu
     if !Path::new(TAKEN).exists() {
         return Ok(claim);
     }
-    let pids = blocking(move || cgroup_filters::needed_by(&pids).map(|_| pids)).await??;
+    let pids = blocking(move || cgroup_filters::needed_by(&pids, false).map(|_| pids)).await??;
     let taken = |main| {
         let cgroup = proc::cgroup(main);
         let unit = having_taken(&Service::of_cgroup(&cgroup)?, main)?;

@@ -184,7 +184,7 @@ impl UserScope {
     }
 
     /// Creates the scope with this cgroup around the process `pid`.
-    async fn create(self, cgroup: &str, more: Properties, pid: u32) -> zbus::Result<()> {
+    pub(super) async fn create(self, cgroup: &str, more: Properties, pid: u32) -> zbus::Result<()> {
         let request = self.request(cgroup, more, pid);
         let bus = bus().await?;
         loop {

@@ -3,19 +3,16 @@
 //! Tells a process from a later one with its PID, also after moves and the reboot of its home.
 
 use super::clocks::{self, Clocks};
-use super::proc;
+use super::stat::{Stat, TICK_NS};
 use crate::base::clock::now_ms;
 use crate::transport::messages::access::Birth;
 
-/// `/proc` rounds the start to this, on each node in another way.
-const TICK_NS: u64 = 10_000_000;
 /// Each move lets the clocks of a process lag a little, and those of the nodes differ.
 const SLACK_MS: u64 = 30_000;
 
 /// That of a process that runs on this node.
 pub fn of(pid: u32) -> Option<Birth> {
-    // It is negative if the process is older than this kernel.
-    let here_ns = proc::started(pid)?.wrapping_mul(TICK_NS).cast_signed();
+    let here_ns = Stat::of(pid)?.started_ns();
     Some(Birth {
         started_ns: here_ns.wrapping_add(clocks::shifted(pid, Clocks::default).boottime_ns),
         seen_ms: now_ms(),
@@ -25,6 +22,7 @@ pub fn of(pid: u32) -> Option<Birth> {
 /// Whether the process is that of `known`. In a later boot, another one may start at the same time, but is too young then.
 pub fn is_same(pid: u32, known: Birth) -> bool {
     let age_ms = clocks::of(pid).boottime_ns.abs_diff(known.started_ns) / 1_000_000;
+    // `/proc` rounds the start, on each node in another way.
     of(pid).is_some_and(|now| {
         now.started_ns.abs_diff(known.started_ns) < TICK_NS
             && now.seen_ms.saturating_sub(known.seen_ms) <= age_ms + SLACK_MS

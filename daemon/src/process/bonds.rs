@@ -6,11 +6,10 @@
 //! No file is touched, because a file server may not answer.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::fs;
 
 use ssi::dsm::wire::FILE_SYSTEM;
 
-use super::{mounts, proc, ties, unix_peers};
+use super::{mounts, proc, tcp, ties, unix_peers};
 use crate::process::maps::mappings;
 
 /// File systems whose files bind nobody: devices, the kernel's own, and segments, which work across nodes.
@@ -22,8 +21,6 @@ const LOOSE: [&str; 6] = [
     "cgroup2",
     FILE_SYSTEM,
 ];
-/// How an IPv4 address begins in `/proc/net/tcp6`.
-const MAPPED_IPV4: &str = "0000000000000000FFFF0000";
 
 /// Something that several programs may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -57,34 +54,17 @@ pub struct Tables {
     listeners: HashMap<Vec<u8>, u64>,
 }
 
-fn read(path: impl AsRef<std::path::Path>) -> String {
-    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
-}
-
 /// The inode numbers of both ends of the connections within this machine.
-fn tcp_peers(table: &str) -> HashMap<u64, u64> {
-    let mut sockets = HashMap::new();
-    for line in table.lines() {
-        if let [_, own, peer, _, _, _, _, _, _, ino, ..] =
-            Vec::from_iter(line.split_whitespace())[..]
-            && let Ok(ino @ 1..) = ino.parse::<u64>()
-        {
-            sockets.insert(
-                [own, peer].map(|end| end.trim_start_matches(MAPPED_IPV4)),
-                ino,
-            );
-        }
-    }
-    let pairs = sockets
-        .iter()
-        .filter_map(|(&[own, peer], ino)| Some((*ino, *sockets.get(&[peer, own])?)));
-    pairs.collect()
+fn tcp_peers(all: &[tcp::Socket]) -> HashMap<u64, u64> {
+    let inodes = HashMap::<_, _>::from_iter(all.iter().map(|one| ((one.own, one.peer), one.ino)));
+    let pair = |one: &tcp::Socket| Some((one.ino, *inodes.get(&(one.peer, one.own))?));
+    all.iter().filter_map(pair).collect()
 }
 
 impl Tables {
     /// Reads them. Blocks.
     pub fn read() -> Self {
-        let mut peers = tcp_peers(&(read("/proc/net/tcp") + &read("/proc/net/tcp6")));
+        let mut peers = tcp_peers(&tcp::all());
         match unix_peers::all() {
             Ok(more) => peers.extend(more),
             Err(e) => tracing::warn!("cannot list the connections of unix sockets: {e}"),
@@ -112,7 +92,7 @@ impl Tables {
             devices.insert(mount.id, device);
             loose.extend(LOOSE.contains(&&*mount.fs_type).then_some(device));
         }
-        for path in proc::mentioned_paths(&family) {
+        for path in proc::mentioned_paths(&family, proc::TOLD) {
             if let Some(ino) = self.listeners.get(&path) {
                 add(Thing::Socket(*ino), false);
             }
@@ -226,11 +206,12 @@ mod tests {
 
     #[test]
     fn an_ipv6_socket_may_be_the_peer_of_an_ipv4_one() {
+        const MAPPED_IPV4: &str = "0000000000000000FFFF0000";
         let table = format!(
             "0: 0100007F:0001 0100007F:0002 01 0 0 0 0 0 7
             1: {MAPPED_IPV4}0100007F:0002 {MAPPED_IPV4}0100007F:0001 01 0 0 0 0 0 8
             2: 0100007F:0002 00000000:0000 0A 0 0 0 0 0 9"
         );
-        assert_eq!(tcp_peers(&table), [(7, 8), (8, 7)].into());
+        assert_eq!(tcp_peers(&tcp::parse(&table)), [(7, 8), (8, 7)].into());
     }
 }

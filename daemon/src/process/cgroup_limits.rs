@@ -3,9 +3,9 @@
 //! The limits that a job has from its own cgroups, as opposed to those that a node sets for a whole user. Blocks.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::{fs, io};
 
 use super::proc;
 use crate::base::command;
@@ -41,6 +41,32 @@ pub fn set_on(cgroup: &str) -> Limits {
             .then(|| (name.to_owned(), text.trim().to_owned()))
     };
     FILES.into_iter().filter_map(read).collect()
+}
+
+/// Sets limits on the cgroup with this directory, and enables their controllers above it as far as the caller may.
+///
+/// # Errors
+/// When one of the limits cannot be set.
+pub fn set(directory: &Path, limits: &Limits) -> io::Result<()> {
+    let above = Vec::from_iter(directory.ancestors().skip(1));
+    for (file, value) in limits {
+        let controller = format!("+{}", file.split('.').next().unwrap_or_default());
+        let controls = above
+            .iter()
+            .rev()
+            .map(|level| level.join("cgroup.subtree_control"));
+        for control in controls.filter(|control| control.exists()) {
+            drop(fs::write(control, &controller));
+        }
+        fs::write(directory.join(file), value)?;
+    }
+    Ok(())
+}
+
+/// The processes in a cgroup.
+pub fn members(cgroup: &str) -> Vec<u32> {
+    let text = fs::read_to_string(directory(cgroup).join("cgroup.procs")).unwrap_or_default();
+    text.lines().filter_map(|pid| pid.parse().ok()).collect()
 }
 
 /// A cgroup and those above it, without those that each node configures for itself.

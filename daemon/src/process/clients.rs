@@ -1,47 +1,54 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Finds the services of the machine that have TCP connections from other machines. Blocks.
+//! Tells who has the other ends of TCP connections. Blocks.
 
-use std::collections::{BTreeSet, HashSet};
-use std::fs;
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::net::SocketAddr;
 
 use super::service::Service;
+use super::tcp::{self, ESTABLISHED, LISTENING, Socket};
 use super::{proc, ties};
 
-/// The states of sockets in `/proc/net/tcp`.
-const ESTABLISHED: &str = "01";
-const LISTENING: &str = "0A";
+/// The connections of some processes over the loopback interface, each as its other end names it: own address, then that of the peer.
+pub type Reached = HashSet<(SocketAddr, SocketAddr)>;
 
-/// The inode numbers of the connections in such a table that other machines have made.
-fn accepted(table: &str) -> HashSet<u64> {
-    let (mut ports, mut connections) = (HashSet::new(), Vec::new());
-    for line in table.lines() {
-        if let [_, own, peer, state, _, _, _, _, _, ino, ..] =
-            Vec::from_iter(line.split_whitespace())[..]
-            && let Some(((address, port), (peer, _))) =
-                own.split_once(':').zip(peer.split_once(':'))
-        {
-            ports.extend((state == LISTENING).then_some(port));
-            connections.extend((state == ESTABLISHED && address != peer).then_some((port, ino)));
-        }
-    }
-    connections.retain(|(port, _)| ports.contains(port));
-    connections
-        .iter()
-        .filter_map(|(_, ino)| ino.parse().ok())
-        .collect()
+/// The inode numbers of the sockets of a process.
+fn sockets_of(pid: u32) -> impl Iterator<Item = u64> {
+    let open = ties::open_here(pid).into_iter();
+    open.filter_map(|file| file.name.starts_with(b"socket:").then_some(file.ino))
 }
 
-/// Those services for which `is_meant` is true.
-pub fn served_by(is_meant: impl Fn(&Service) -> bool) -> BTreeSet<Service> {
-    let table = ["/proc/net/tcp", "/proc/net/tcp6"]
-        .map(|path| fs::read_to_string(path).unwrap_or_default());
-    let sockets = accepted(&table.concat());
+/// The connections that lead to these processes.
+pub fn reaching(pids: impl Iterator<Item = u32>) -> Reached {
+    let local = tcp::all()
+        .into_iter()
+        .filter(|one| one.peer.ip().is_loopback());
+    let local = HashMap::<_, _>::from_iter(local.map(|one| (one.ino, (one.peer, one.own))));
+    let sockets = pids.take_while(|_| !local.is_empty()).flat_map(sockets_of);
+    sockets.filter_map(|ino| local.get(&ino).copied()).collect()
+}
+
+/// The inode numbers of the connections that other machines or the `programs` have made.
+fn accepted(all: &[Socket], programs: &Reached) -> HashSet<u64> {
+    let listeners = all.iter().filter(|one| one.state == LISTENING);
+    let ports = HashSet::<_>::from_iter(listeners.map(|one| one.own.port()));
+    let is_accepted = |one: &&Socket| {
+        let is_far = one.own.ip() != one.peer.ip() && !one.peer.ip().is_loopback();
+        one.state == ESTABLISHED
+            && ports.contains(&one.own.port())
+            && (is_far || programs.contains(&(one.own, one.peer)))
+    };
+    all.iter().filter(is_accepted).map(|one| one.ino).collect()
+}
+
+/// The services of the machine for which `is_meant` is true, and that have clients on other machines or among the `programs`.
+pub fn served_by(is_meant: impl Fn(&Service) -> bool, programs: &Reached) -> BTreeSet<Service> {
+    let sockets = accepted(&tcp::all(), programs);
     let serving = |pid| {
         let service = Service::of_cgroup(&proc::cgroup(pid))
             .filter(|one| one.user.is_none() && is_meant(one))?;
-        let mut open = ties::open_here(pid).into_iter();
-        open.any(|file| file.name.starts_with(b"socket:") && sockets.contains(&file.ino))
+        sockets_of(pid)
+            .any(|ino| sockets.contains(&ino))
             .then_some(service)
     };
     proc::all()
@@ -55,11 +62,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_has_come_to_a_listener_from_elsewhere() {
-        let table = "0: 00000000:0001 00000000:0000 0A 0 0 0 0 0 6
+    fn a_client_has_come_to_a_listener_from_elsewhere_or_from_a_program() {
+        let all = tcp::parse(
+            "0: 00000000:0001 00000000:0000 0A 0 0 0 0 0 6
             1: 010200C0:0001 020200C0:0009 01 0 0 0 0 0 7
             2: 0100007F:0001 0100007F:0009 01 0 0 0 0 0 8
-            3: 010200C0:0009 020200C0:0001 01 0 0 0 0 0 9";
-        assert_eq!(accepted(table), [7].into());
+            3: 010200C0:0009 020200C0:0001 01 0 0 0 0 0 9",
+        );
+        assert_eq!(accepted(&all, &Reached::new()), [7].into());
+        let programs = [(all[2].own, all[2].peer)].into();
+        assert_eq!(accepted(&all, &programs), [7, 8].into());
     }
 }

@@ -53,6 +53,12 @@ pub fn of(pid: u32) -> Clocks {
     shifted(pid, Clocks::now)
 }
 
+/// Whether a process has other clocks than the machine, as one has that has moved here or was resumed.
+pub fn are_own(pid: u32) -> bool {
+    let namespace = |pid| fs::read_link(super::proc::living(pid).join("ns/time")).ok();
+    namespace(pid) != namespace(1)
+}
+
 /// The clocks `base`, with the offsets of a process.
 pub fn shifted(pid: u32, base: fn() -> Clocks) -> Clocks {
     let text =

@@ -4,9 +4,24 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
-use super::{proc, wrappers};
+use super::stat::Stat;
+use super::{clocks, proc, wrappers};
 use crate::base::accounts::{self, Kind};
+
+/// cron starts the jobs of the boot within this time after its own start.
+const FIRST_JOBS_IN: Duration = Duration::from_secs(30);
+
+/// Whether the `wrapper` of a job is too young for one of the boot.
+fn is_late(wrapper: u32) -> bool {
+    let ages = || {
+        let job = Stat::of(wrapper)?;
+        let cron = Stat::of(job.parent).filter(|cron| cron.comm == job.comm)?;
+        Some(cron.age().saturating_sub(job.age()))
+    };
+    ages().is_some_and(|later| later > FIRST_JOBS_IN)
+}
 
 /// The commands of the `@reboot` lines in a crontab. In one of the system, they follow the name of the `user`.
 fn commands_at_boot<'t>(table: &'t str, user: Option<&str>) -> Vec<&'t str> {
@@ -21,6 +36,11 @@ fn commands_at_boot<'t>(table: &'t str, user: Option<&str>) -> Vec<&'t str> {
 
 /// Whether the program `pid` of the user `uid`, which cron has started, may come from an `@reboot` line.
 pub fn starts_at_boot(pid: u32, uid: u32) -> bool {
+    let wrapper = proc::parent(pid).filter(|parent| wrappers::child_of(*parent) == Some(pid));
+    // An earlier park would not have stored a job of the boot.
+    if wrapper.is_some_and(|wrapper| clocks::are_own(wrapper) || is_late(wrapper)) {
+        return false;
+    }
     let names = accounts::names(Kind::User, &[uid]).unwrap_or_default();
     let Some(name) = names.get(&uid) else {
         return true;
@@ -43,8 +63,7 @@ pub fn starts_at_boot(pid: u32, uid: u32) -> bool {
         return false;
     }
     // Nothing tells the line of a job that has left its shell.
-    let has_wrapper = proc::parent(pid).and_then(wrappers::child_of) == Some(pid);
-    let line = has_wrapper.then(|| proc::command_line(pid)).flatten();
+    let line = wrapper.and_then(|_| proc::command_line(pid));
     let line = String::from_utf8_lossy(&line.unwrap_or_default()).into_owned();
     match Vec::from_iter(line.split_terminator('\0'))[..] {
         // cron cuts a command at `%`, and removes the backslash before one that stays.

@@ -7,13 +7,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{clocks::Clocks, proc};
+use super::{proc, stat::Stat};
 use crate::sys;
 
 /// Semaphores that are looked at. Asking for one takes less than a microsecond.
 const MAX_SEMAPHORES: i32 = 16_384;
-/// Clock ticks in a second, as in `/proc/PID/stat`.
-const TICKS: u64 = 100;
 
 /// The system calls that wait for them: `semop`, `msgsnd`, `msgrcv` and `semtimedop`.
 const WAITS: [&str; 4] = ["65", "69", "70", "220"];
@@ -87,10 +85,7 @@ fn is_one(pids: &[u32], pid: u64, used_s: u64) -> bool {
     };
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now_s = now.map_or(0, |t| t.as_secs());
-    let up_s = u64::try_from(Clocks::now().boottime_ns).unwrap_or(0) / 1_000_000_000;
-    // A guest can be older than this machine. The kernel shows its start as a very large number.
-    let started_s = proc::started(*pid).unwrap_or(0) / TICKS;
-    let age_s = up_s.checked_sub(started_s).unwrap_or(now_s);
+    let age_s = Stat::of(*pid).map_or(now_s, |stat| stat.age().as_secs());
     // Both times are rounded.
     used_s + 2 >= now_s.saturating_sub(age_s)
 }

@@ -42,7 +42,6 @@ pub fn first_of(mut pid: u32, root: u32) -> u32 {
 /// Keeps all that waits for `pid` from going on, before that is ended. `first` is the first process of its job. The scripts above it and
 /// the other commands of the job's pipeline are killed, and the shell drops the rest of its command line, as after Ctrl-C.
 pub fn end_waiters(pid: u32, first: u32) {
-    let signal = |pid: u32, signal| _ = kill(Pid::from_raw(pid.cast_signed()), signal);
     let Some(job) = Stat::of(first) else { return };
     let (above, own) = (proc::ancestors(pid), proc::family(pid));
     // Parents come before their children.
@@ -57,8 +56,16 @@ pub fn end_waiters(pid: u32, first: u32) {
         let others = proc::family(job.parent).into_iter().filter(is_of_job);
         waiters.extend(others.filter(|one| !own.contains(one)));
     }
-    // None may see the end of another.
+    kill_together(&waiters);
+}
+
+fn signal(pid: u32, signal: Signal) {
+    let _ = kill(Pid::from_raw(pid.cast_signed()), signal);
+}
+
+/// Kills processes so that none of them sees the end of another.
+pub fn kill_together(pids: &[u32]) {
     for how in [Signal::SIGSTOP, Signal::SIGKILL] {
-        waiters.iter().for_each(|one| signal(*one, how));
+        pids.iter().for_each(|one| signal(*one, how));
     }
 }

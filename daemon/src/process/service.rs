@@ -126,6 +126,12 @@ impl Service {
         }
     }
 
+    /// The path of a file about it in a directory.
+    pub fn file_in(&self, directory: &str) -> std::path::PathBuf {
+        let manager = self.user.map_or("system".to_owned(), |uid| uid.to_string());
+        std::path::Path::new(directory).join(format!("{manager}-{}", self.unit))
+    }
+
     /// Name of its unit.
     pub fn unit(&self) -> &str {
         &self.unit

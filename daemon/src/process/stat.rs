@@ -6,10 +6,12 @@ use std::fs;
 use std::str::FromStr;
 use std::time::Duration;
 
-use nix::time::{ClockId, clock_gettime};
+use super::clocks::Clocks;
 
 /// The unit of its times.
 pub const TICKS_PER_S: f64 = 100.0;
+/// The same in ns.
+pub const TICK_NS: u64 = 10_000_000;
 /// `PF_KTHREAD` in the flags.
 const KERNEL_THREAD: u64 = 0x0020_0000;
 
@@ -57,10 +59,15 @@ impl Stat {
         Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
+    /// When it started, in ns since the boot. That is negative if it has moved here or was resumed, and is older than this kernel.
+    pub fn started_ns(&self) -> i64 {
+        self.started.wrapping_mul(TICK_NS).cast_signed()
+    }
+
     /// The time since it started.
     pub fn age(&self) -> Duration {
-        let now = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from);
-        now.saturating_sub(Duration::from_millis(self.started.saturating_mul(10)))
+        let age_ns = Clocks::now().boottime_ns.saturating_sub(self.started_ns());
+        Duration::from_nanos(age_ns.try_into().unwrap_or(0))
     }
 
     fn parse(stat: &[u8]) -> Option<Self> {
@@ -141,6 +148,20 @@ mod tests {
         assert!(parse('Z', 0, 2).is_alive && !parse('Z', 0, 1).is_alive);
         assert!(!parse('S', KERNEL_THREAD, 1).is_alive);
         assert!(parse('T', 0, 1).is_stopped && parse('t', 0, 1).is_stopped);
+    }
+
+    #[test]
+    fn a_process_may_be_older_than_the_kernel() {
+        let day = Duration::from_hours(24);
+        let started = 0_u64.wrapping_sub(day.as_secs() * 1_000_000_000) / TICK_NS;
+        let (old, first) = (
+            Stat {
+                started,
+                ..Stat::default()
+            },
+            Stat::default(),
+        );
+        assert!((old.age() - first.age()).abs_diff(day) < Duration::from_mins(1));
     }
 
     proptest! {

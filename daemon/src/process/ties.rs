@@ -214,6 +214,13 @@ fn descriptors(directory: &Path) -> Vec<u32> {
     numbers.collect()
 }
 
+/// Whether a process has a connection to this daemon.
+pub(crate) fn talks_to_daemon(pid: u32) -> bool {
+    let name = Some(Object::client_of(unum_api::DEFAULT_SOCKET));
+    let mut open = open_here(pid).into_iter();
+    open.any(|file| file.name.starts_with(b"socket:") && connection(pid, file.fd) == name)
+}
+
 /// Describes a socket of a process.
 pub(crate) fn connection(pid: u32, fd: u32) -> Option<Object> {
     let socket = super::sockets::Holder::open(pid)?.socket(fd)?;

@@ -2,17 +2,17 @@
 
 //! Starts and stops the unit of a service around an [`anchor`], without any of its own commands.
 
+mod parked;
+
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use aws_lc_rs::digest::{Context, SHA256};
 
-use super::hold::{MANAGER_IN, Manager, NO_STOP, silent};
+use super::anchor;
+use super::hold::{Manager, NO_STOP, silent};
 use super::service::Service;
-use super::{anchor, proc};
-use crate::sys::Watched;
 
 /// The drop-in. It has to be read last.
 const DROP_IN: &str = "zzz-ssid-anchor.conf";
@@ -22,17 +22,6 @@ const ONLY_ANCHOR: &str =
 StandardError=journal\nExecCondition=\nExecStartPre=\nExecStartPost=\nExecStart=\n";
 /// Keeps the files of a service when its unit stops.
 const KEEP_FILES: &str = "RuntimeDirectoryPreserve=yes\nPIDFile=\nRemoveIPC=no\n";
-/// Lets an anchor start beside processes that are in its cgroup already, before their files and directories are all back.
-const BESIDE_OTHERS: &str =
-    "EnvironmentFile=\nWorkingDirectory=/\nKillMode=process\nSendSIGKILL=yes\n";
-/// Has a start wait in a process that only sleeps. If this daemon does not end that, the start goes on after 15 minutes.
-const PLACEHOLDER: &str = "ExecStartPre=-@/bin/sleep ssi-placeholder 900\nTimeoutStartSec=1000\nPermissionsStartOnly=no\n";
-/// Lets the commands of a unit start beside processes that are in its cgroup already.
-const KEEP_OTHERS: &str = "KillMode=process\nSendSIGKILL=yes\n";
-/// With these settings, systemd does nothing when the processes of a service are killed.
-const MUTE: &str = "Restart=no\nRemainAfterExit=no\nKillMode=process\n";
-/// The largest description of a transient unit that is kept.
-const MAX_TRANSIENT_BYTES: usize = 1 << 20;
 /// Lets a guest leave in the drain of a shutdown, before its unit is stopped.
 pub const OF_GUEST: &str = "[Unit]\nBefore=ssid-drain.service\n";
 /// No other unit starts or stops with it.
@@ -197,10 +186,6 @@ impl UnitFile {
         }
     }
 
-    fn transient_path(&self) -> PathBuf {
-        self.runtime_path(&format!("transient/{}", self.service.unit()))
-    }
-
     /// Gives the drop-in this text, or removes it. The manager has yet to read it.
     pub(crate) fn write(&self, text: &str) -> io::Result<()> {
         let manager = self.service.user.map_or("system", |_| "user");
@@ -213,34 +198,6 @@ impl UnitFile {
         self.write(text)?;
         self.manager().reload();
         Ok(())
-    }
-
-    /// Writes a drop-in with which the service neither starts again nor cleans up when a park ends its processes. With `succeeds`, it
-    /// does not fail either, which would let a service with several commands go on with the next.
-    pub(crate) fn mute(&self, succeeds: bool) -> io::Result<()> {
-        let more = if succeeds {
-            "SuccessExitStatus=SIGKILL\n"
-        } else {
-            ""
-        };
-        self.write(&format!("[Service]\n{NO_STOP}{KEEP_FILES}{MUTE}{more}"))
-    }
-
-    /// The settings of a transient unit, with those that were changed since its start.
-    pub(crate) fn read_transient(&self) -> io::Result<String> {
-        self.manager().act(self.transient_path(), |path| {
-            let changes = fs::read_dir(path.with_added_extension("d")).into_iter();
-            let mut all = Vec::from_iter(changes.flatten().flatten().map(|entry| entry.path()));
-            all.sort();
-            let mut text = String::new();
-            for path in [path].iter().chain(&all) {
-                text += &(fs::read_to_string(path)? + "\n");
-                if text.len() > MAX_TRANSIENT_BYTES {
-                    return Err(io::ErrorKind::FileTooLarge.into());
-                }
-            }
-            Ok(text)
-        })
     }
 
     /// The settings with which the unit runs only an anchor for the process `main`.
@@ -261,116 +218,6 @@ impl UnitFile {
     /// Starts an anchor for the process `main`, and returns its PID. The drop-in stays, also after a failure.
     pub(crate) fn start(&self, main: u32, shown: &Properties) -> io::Result<u32> {
         self.start_with(main, &Self::with_anchor(main, shown.signal_to_all(), "")?)
-    }
-
-    /// The same for a process that is in the cgroup of the unit already. A `transient` unit is made again, with these settings.
-    pub(crate) fn start_beside(&self, main: u32, to_all: u32, transient: &str) -> io::Result<()> {
-        let settings = Self::with_anchor(main, to_all, BESIDE_OTHERS)?;
-        match self.placeholder(&self.show()?) {
-            Some(_) => self.end_placeholder()?,
-            None if transient.is_empty() => drop(self.start_with(main, &settings)?),
-            None => self.create(&format!("{transient}{settings}"), &[])?,
-        }
-        self.wait_for(|shown| (shown.get("ActiveState") != "activating").then_some(()))?;
-        self.anchor_of(main)?;
-        match transient.is_empty() {
-            true => Ok(()),
-            false => self.manager().act(
-                (self.transient_path(), transient.to_owned()),
-                write_or_remove,
-            ),
-        }
-    }
-
-    /// Makes and starts a transient unit. Only a manager makes one that vanishes with its processes, and it reads the drop-in of
-    /// a new unit without a reload.
-    fn create(&self, settings: &str, options: &[&str]) -> io::Result<()> {
-        // No other unit starts with it, or has to be there yet. It gets these settings back with its file.
-        const TIES: [&str; 8] = [
-            "Requires",
-            "Requisite",
-            "Wants",
-            "Upholds",
-            "PartOf",
-            "Conflicts",
-            "After",
-            "Before",
-        ];
-        let is_tie = |line: &str| {
-            line.split_once('=')
-                .is_some_and(|line| TIES.contains(&line.0))
-        };
-        self.write(&String::from_iter(
-            settings.split_inclusive('\n').filter(|line| !is_tie(line)),
-        ))?;
-        self.systemctl(&["reset-failed"])?;
-        let whose = self.service.user.map_or("--system", |_| "--user");
-        let unit = format!("--unit={}", self.service.unit());
-        let words = [options, &[&unit, "/bin/false"]].concat();
-        self.manager()
-            .run(&["systemd-run", whose], &words)
-            .map(drop)
-    }
-
-    /// Asks for its properties until `look` finds something in them.
-    fn wait_for<T>(&self, look: impl Fn(&Properties) -> Option<T>) -> io::Result<T> {
-        let until = Instant::now() + MANAGER_IN;
-        loop {
-            let shown = self.show()?;
-            match look(&shown) {
-                Some(found) => return Ok(found),
-                None if Instant::now() > until || shown.get("ActiveState") == "failed" => {
-                    return Err(not_started());
-                }
-                None => std::thread::sleep(Duration::from_millis(200)),
-            }
-        }
-    }
-
-    /// The process that holds up the start of the unit, once it has its confinement.
-    pub(crate) fn placeholder(&self, shown: &Properties) -> Option<u32> {
-        let pid = shown.get("ControlPID").parse().ok()?;
-        let is_it = Service::of_cgroup(&proc::cgroup(pid)).as_ref() == Some(&self.service)
-            && proc::command_line(pid)?.starts_with(b"ssi-placeholder\0");
-        is_it.then_some(pid)
-    }
-
-    /// A process with the mounts of the unit, whose cgroup has its filters then. Unless the unit runs, it is started as far as a
-    /// placeholder. After that come its own commands, or the `anchor` with the arguments of [`Self::start_beside`].
-    pub(crate) fn confined_process(&self, anchor: Option<(u32, u32, &str)>) -> io::Result<u32> {
-        if !self.show()?.is_active() {
-            let (main, to_all, transient) = anchor.unwrap_or_default();
-            let first = match anchor {
-                Some(_) => Self::with_anchor(main, to_all, BESIDE_OTHERS)?,
-                None => format!("[Service]\n{KEEP_OTHERS}"),
-            };
-            if transient.is_empty() {
-                self.set(&format!("{first}{PLACEHOLDER}"))?;
-                self.systemctl(&["reset-failed"])?;
-                self.systemctl(&["start", "--no-block", ALONE])?;
-            } else {
-                self.create(&format!("{transient}{first}{PLACEHOLDER}"), &["--no-block"])?;
-            }
-        }
-        self.wait_for(|shown| {
-            let main = shown.get("MainPID").parse().ok().filter(|pid| *pid != 0);
-            // systemd confines a process between its fork and its command.
-            let has_begun = |pid: &u32| {
-                fs::read_link(proc::directory(*pid).join("exe"))
-                    .is_ok_and(|exe| !exe.starts_with("/usr/lib/systemd"))
-            };
-            let main = main.filter(has_begun);
-            self.placeholder(shown).or(main)
-        })
-    }
-
-    /// Lets the start of the unit go on, if a placeholder holds it up.
-    pub(crate) fn end_placeholder(&self) -> io::Result<()> {
-        let Some(pid) = self.placeholder(&self.show()?) else {
-            return Ok(());
-        };
-        Watched::open(pid)?.signal(libc::SIGKILL.cast_unsigned());
-        self.wait_for(|shown| (shown.get("ControlPID") != pid.to_string()).then_some(()))
     }
 
     fn start_with(&self, main: u32, settings: &str) -> io::Result<u32> {

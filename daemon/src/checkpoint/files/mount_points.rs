@@ -42,19 +42,14 @@ pub(in crate::checkpoint) fn mentioned_on_fuse(
 ) -> Vec<Vec<u8>> {
     let is_fuse = |one: &&Mounted| one.fs_type == "fuse" || one.fs_type.starts_with("fuse.");
     let mounts = Vec::from_iter(all.iter().filter(is_fuse));
-    let lines = pids
-        .iter()
-        .map_while(|pid| mounts.first().and_then(|_| proc::command_line(*pid)));
-    let is_on_it = |word: &&[u8]| {
+    let pids = Vec::from_iter(pids.iter().copied().filter(|_| !mounts.is_empty()));
+    let is_on_it = |path: &Vec<u8>| {
         mounts
             .iter()
-            .any(|one| proc::path(word).starts_with(one.place()))
+            .any(|one| proc::path(path).starts_with(one.place()))
     };
-    let of_line = |line: Vec<u8>| {
-        let words = line.split(|byte| b"\0= ".contains(byte));
-        Vec::from_iter(words.filter(is_on_it).map(<[u8]>::to_vec))
-    };
-    lines.flat_map(of_line).collect()
+    let mentioned = proc::mentioned_paths(&pids, &["cmdline"]);
+    mentioned.into_iter().filter(is_on_it).collect()
 }
 
 /// Other machines may have the same files without a mount. So there, a directory that has entries is taken.

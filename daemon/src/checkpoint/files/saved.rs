@@ -5,7 +5,8 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::{File, Metadata};
 use std::os::unix::ffi::OsStringExt;
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
 
 use super::View;
 use super::draft::Draft;
@@ -92,34 +93,60 @@ pub(super) fn list(view: &View, only_directories: bool) -> Result<(Vec<Vec<u8>>,
         .call((uid, Crowded::of(uid), only_directories), list_here)?;
     for place in view.layout.private_places() {
         paths.retain(|path| !proc::path(path).starts_with(place));
-        let (own, is_whole) = view.run((uid, place.clone()), list_private)?;
+        let (own, lost) = view.run((uid, place.clone()), list_private)?;
         paths.extend(own);
-        left.extend((!is_whole).then(|| format!("{} (it has too many entries)", place.display())));
+        left.extend(lost);
     }
     Ok((paths, left))
 }
 
-/// What a user has below the private `top` of a unit, each directory before its entries, and whether that is all.
+/// What a user has below the private `top` of a unit, each directory before its entries, and those of his files that cannot be saved.
 fn list_private(
     layout: &mut Layout,
-    (uid, top): (u32, std::path::PathBuf),
-) -> std::io::Result<(Vec<Vec<u8>>, bool)> {
+    (uid, top): (u32, PathBuf),
+) -> std::io::Result<(Vec<Vec<u8>>, Vec<String>)> {
     const MAX_ENTRIES: usize = 100_000;
-    let (mut all, mut todo, mut budget) = (Vec::new(), vec![top], 0..MAX_ENTRIES);
-    while let Some(above) = todo.pop() {
+    let (mut all, mut lost, mut budget) = (Vec::new(), Vec::new(), 0..MAX_ENTRIES);
+    // Each directory with whether the resume makes it again.
+    let mut todo = vec![(top.clone(), true)];
+    while let Some((above, returns)) = todo.pop() {
         let entries = layout
             .place(above.as_os_str().as_encoded_bytes())
             .read_dir();
         for (entry, _) in entries.into_iter().flatten().flatten().zip(&mut budget) {
-            let (path, found) = (above.join(entry.file_name()), entry.metadata()?);
-            let is_plain = found.is_dir() || found.is_file() || found.is_symlink();
-            if is_plain && std::os::unix::fs::MetadataExt::uid(&found) == uid {
-                todo.extend(found.is_dir().then(|| path.clone()));
-                all.push(path.into_os_string().into_vec());
+            let Ok(found) = entry.metadata() else {
+                continue;
+            };
+            let (path, is_own) = (above.join(entry.file_name()), found.uid() == uid);
+            if found.is_dir() && (returns || !is_own) {
+                todo.push((path.clone(), returns && is_own));
+            }
+            // The module binds sockets again.
+            let path = path.into_os_string().into_vec();
+            match is_own && !found.file_type().is_socket() {
+                true if returns => all.push(path),
+                true => lost.push(format!(
+                    "{} (it is in a directory of another user)",
+                    shown(&path)
+                )),
+                false => {}
             }
         }
     }
-    Ok((all, !budget.is_empty()))
+    lost.extend(
+        budget
+            .is_empty()
+            .then(|| format!("{} (it has too many entries)", top.display())),
+    );
+    Ok((all, lost))
+}
+
+/// The notes that [`save_temporary`] would return about the private directories of a unit.
+pub(in crate::checkpoint) fn foresee_private_losses(view: &View) -> Result<Vec<String>> {
+    match view.layout.private_places() {
+        [] => Ok(Vec::new()),
+        _ => Ok(notes_about(list(view, true)?.1)),
+    }
 }
 
 fn list_here(
@@ -143,7 +170,7 @@ fn list_here(
             true => !is_of_service(path),
             false => !only_directories && is_wanted(path),
         });
-    let bytes = |path: std::path::PathBuf| path.into_os_string().into_vec();
+    let bytes = |path: PathBuf| path.into_os_string().into_vec();
     let left = listed
         .stays
         .into_iter()

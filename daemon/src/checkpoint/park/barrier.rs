@@ -86,7 +86,7 @@ impl Barrier {
     }
 
     /// An attempt has ended. `is_awaited` says whether the others go on waiting for the next one.
-    pub(super) fn end(&self, id: &str, is_awaited: bool) {
+    pub(in crate::checkpoint) fn end(&self, id: &str, is_awaited: bool) {
         let mut state = lock(&self.state);
         state.building.remove(id);
         if !is_awaited && state.awaited.remove(id) && state.awaited.is_empty() {

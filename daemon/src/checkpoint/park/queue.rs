@@ -20,6 +20,7 @@ use tokio::time::{sleep, timeout};
 use unum_api::failure::Failure;
 use unum_api::subordinate::charged;
 
+use super::forecast::grouped;
 use super::roster::Roster;
 use super::temporary::Files;
 use super::{ALONE_FOR, REPORT_EVERY, new_turns};
@@ -32,16 +33,13 @@ use crate::checkpoint::order::Order;
 use crate::checkpoint::take::Taken;
 use crate::checkpoint::units::{Unit, leave};
 use crate::checkpoint::{Images, lock, on_thread, wait};
-use crate::migration::companions::{Companions, convoys};
-use crate::migration::intent::Intent;
 use crate::migration::logins;
 use crate::migration::plan::parking_room::Size;
-use crate::migration::state::Selection;
-use crate::migration::state::ipc::shared_by;
 use crate::placement::reports::{ToCaller, notes, send_all, stays, stays_for, warns, warns_user};
 use crate::process::bonds::Tables;
+use crate::process::clients::Reached;
+use crate::process::proc;
 use crate::process::programs::Program;
-use crate::process::{ipc, proc};
 use crate::this_node::blocking;
 use crate::transport::messages::checkpoint::Purpose;
 use crate::transport::messages::{Drained, Transfer};
@@ -52,18 +50,6 @@ const STALLED: Duration = Duration::from_mins(4);
 const QUIET: Duration = Duration::from_secs(30);
 /// The fewest and the most further attempts for such a program. Each pause is a second longer than the last.
 const RETRIES: (u64, u64) = (1, 20);
-
-/// The programs of each of the [`convoys`]. Blocks.
-fn grouped(
-    tables: &Tables,
-    programs: Vec<Program>,
-    sharing_ipc: &BTreeSet<u32>,
-) -> Vec<Vec<Program>> {
-    let groups = convoys(tables, programs, &BTreeSet::new(), sharing_ipc).into_iter();
-    groups
-        .map(|group| group.into_iter().map(|one| one.0).collect())
-        .collect()
-}
 
 /// Whether another attempt may succeed without anybody's help.
 fn is_busy(failure: &Failure) -> bool {
@@ -87,6 +73,7 @@ struct Park {
     tables: Arc<Tables>,
     roster: Arc<Roster>,
     units: Arc<[Unit]>,
+    peers: Arc<Reached>,
     /// The programs that are [`wrappers`](crate::process::wrappers).
     wrappers: BTreeSet<u32>,
     turns: Turns,
@@ -118,73 +105,6 @@ struct Stored {
 }
 
 impl Images {
-    /// What a dry run would report of a program if these members had ended, as far as that shows while it runs. The disk needs
-    /// room for `all` programs, because a park takes the smallest first.
-    pub(crate) async fn foresee_park(
-        &self,
-        program: &Program,
-        omitted: &[u32],
-        all: &[u32],
-    ) -> std::result::Result<Drained, Failure> {
-        self.can_store(program.pid, omitted).await?;
-        let rest = Companions::omitting(omitted.iter().copied());
-        let selection = Selection::new(program.pid, rest, Intent::PARK, self.here.own);
-        Box::pin(self.here.outgoing.plan_image(selection, true)).await?;
-        let (store, all, omitted) = (Arc::clone(&self.store), all.to_vec(), omitted.to_vec());
-        let root = program.pid;
-        let fits = blocking(move || {
-            let (room, bytes) = (store.room_for_parking(), |pid: &u32| {
-                Size::of(*pid).own_bytes
-            });
-            let rest = bytes(&root).saturating_sub(omitted.iter().map(bytes).sum());
-            // A program that is larger than the disk takes no room.
-            let others = all.iter().filter(|pid| **pid != root).map(bytes);
-            rest + others.filter(|bytes| *bytes <= room).sum::<u64>() <= room
-        });
-        if !fits.await? {
-            return Err(Failure::declined(
-                "store-full",
-                "the disk has no room for all programs",
-            ));
-        }
-        Ok(Drained {
-            to: self.own(),
-            is_parked: true,
-            ..stays(program.clone(), "")
-        })
-    }
-
-    /// The programs of one user that belong together. Blocks.
-    fn convoys(&self, tables: &Tables, programs: Vec<Program>) -> Vec<Vec<Program>> {
-        let owners = ipc::owners();
-        let shares_ipc = |&pid: &u32| {
-            shared_by(&[pid], &proc::family(pid)).is_some()
-                || matches!(wait(self.can_store(pid, &[])), Err(Failure::Refused(r)) if r.reason == Reason::SysvIpc)
-        };
-        let candidates = programs
-            .iter()
-            .filter(|program| owners.contains(&program.uid));
-        let sharing_ipc = candidates
-            .map(|program| program.pid)
-            .filter(shares_ipc)
-            .collect();
-        grouped(tables, programs, &sharing_ipc)
-    }
-
-    /// Those of one user's programs that a park stores in one image with the program `root`.
-    pub(crate) async fn parked_with(
-        self: &Arc<Self>,
-        root: u32,
-        programs: Vec<Program>,
-    ) -> std::result::Result<Vec<Program>, Failure> {
-        let this = Arc::clone(self);
-        let all = on_thread(move || Ok(this.convoys(&Tables::read(), programs))).await?;
-        Ok(all
-            .into_iter()
-            .find(|convoy| convoy.iter().any(|program| program.pid == root))
-            .unwrap_or_default())
-    }
-
     /// Parks programs of a roster, or says whether that would work. Reports each of them. For an administrator, their wrappers and
     /// the idle logins are parked, too.
     pub(crate) async fn park(
@@ -281,7 +201,7 @@ impl Park {
             wrappers.extend(found.iter().map(|wrapper| wrapper.pid));
             programs.extend(found);
         }
-        let units = roster.units_of(&programs);
+        let (units, peers) = (roster.units_of(&programs), roster.reaching(&programs));
         if !is_dry {
             leave::mute(&images.units, &units);
         }
@@ -308,6 +228,7 @@ impl Park {
             tables: Arc::new(Tables::read()),
             roster,
             units,
+            peers: Arc::new(peers),
             wrappers,
             turns: new_turns(),
             large: Turns::new(1, ALONE_FOR),
@@ -556,7 +477,7 @@ impl Park {
                 .collect();
             let mut order = Order::new(roots, self.caller, Purpose::Parked);
             (order.units, order.programs) = (Arc::clone(&self.units), programs);
-            order.is_dry = self.is_dry;
+            (order.peers, order.is_dry) = (Arc::clone(&self.peers), self.is_dry);
             // A dry run writes copies of files. That of a user stays within his quota, and out of the room for parking.
             let most = if share < self.room { share } else { u64::MAX };
             order.share = self.caller.is_admin.then_some(most);

@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 
 use ssi::proto::uapi::Reason;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use unum_api::failure::Failure;
 
-use super::{ALONE_FOR, REPORT_EVERY, RESUME_IN, new_turns};
+use super::{ALONE_FOR, RESUME_IN, new_turns};
 use crate::base::priority::urgent;
 use crate::base::turns::Turns;
 use crate::base::user::User;
 use crate::base::{command, user_records};
 use crate::checkpoint::connections::open_gate;
 use crate::checkpoint::units::Units;
-use crate::checkpoint::{Images, hooks, on_thread};
+use crate::checkpoint::{Images, hooks, lock, on_thread};
 use crate::this_node::blocking;
 use crate::transport::messages::checkpoint::{Deed, Head, ImageRequest, Purpose};
 
@@ -32,6 +32,8 @@ const NOTICE: &str =
 /// The others run without a program when no page was read for so many seconds in all. Each program that is built takes some off.
 const STALLED_S: usize = 60;
 const GAINED_S: usize = 10;
+/// How often it is checked whether the programs that were built run.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The pause before another attempt.
 const AGAIN: Duration = Duration::from_secs(5);
 /// Ends when systemd starts nothing but what waits for the resume. A program may need the machine's database at once.
@@ -89,9 +91,9 @@ impl Images {
         // The programs that were built run within moments, and then take their devices back before others can.
         let has_hooks = blocking(|| !hooks::all().is_empty()).await.unwrap_or(false);
         let until = Instant::now() + if has_hooks { hooks::DONE_IN } else { AGAIN };
-        while !work.is_empty() && Instant::now() < until {
+        while !lock(&self.ids.starting).is_empty() && Instant::now() < until {
             self.renew_delay();
-            drop(timeout(REPORT_EVERY, work.join_next()).await);
+            sleep(LOOK_EVERY).await;
         }
         let _ = fs::remove_file(RESUMING);
         work.join_all().await;
@@ -166,7 +168,8 @@ impl Images {
             let claim = self.store.claim(&head.id, head.uid, false)?;
             open_gate(&self.store, &head.id);
             claim.amend(|head| head.trouble = failure.to_string())?;
-            Units::read(&self.store, &head.id).map(|units| units.release(&self.units, &self.store))
+            Units::read(&self.store, &head.id)
+                .map(|units| self.reload(units.release(&self.units, &self.store)))
         };
         drop(on_thread(give_up).await);
     }

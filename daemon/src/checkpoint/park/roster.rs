@@ -7,17 +7,15 @@ mod services;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use unum_api::DEFAULT_SOCKET;
-
 use self::services::{Fate, STARTED_ANEW, is_among, is_hosted};
 use crate::checkpoint::units::{Role, Unit, confinement};
 use crate::checkpoint::{Images, hooks};
 use crate::placement::reports::{notes, stays, warns_user};
+use crate::process::clients::Reached;
 use crate::process::idle_login::is_idle;
-use crate::process::object::Object;
 use crate::process::programs::{Here, Program};
 use crate::process::service::Service;
-use crate::process::{clients, cron, proc, ties, wrappers};
+use crate::process::{cgroup_limits, clients, cron, proc, ties, wrappers};
 use crate::transport::messages::{Drained, Progress};
 
 const UNKNOWN: &str = "its unit cannot be kept: the module is that of 0.3.0, its manager does not answer, or its user has too many";
@@ -33,6 +31,8 @@ pub(crate) struct Roster {
     pub(crate) staying: Vec<Drained>,
     wrappers: Vec<Program>,
     units: Vec<Unit>,
+    /// The local connections that lead to the services of the machine which are kept as a whole.
+    pub(crate) served: Reached,
     /// What is to be said if the program with this PID is parked.
     pub(super) remarks: BTreeMap<u32, Progress>,
 }
@@ -45,15 +45,8 @@ fn serves_sshfs(program: &Program) -> bool {
 
 /// Whether a login has a connection to this daemon, which no image keeps.
 fn talks_to_daemon(pid: u32) -> bool {
-    let name = Some(Object::client_of(DEFAULT_SOCKET));
-    let has_one = |pid: u32| {
-        let mut open = ties::open_here(pid).into_iter();
-        open.any(|file| file.name.starts_with(b"socket:") && ties::connection(pid, file.fd) == name)
-    };
-    proc::family(pid)
-        .into_iter()
-        .filter(|pid| proc::comm(*pid) == "ssictl")
-        .any(has_one)
+    let mut family = proc::family(pid).into_iter();
+    family.any(|pid| proc::comm(pid) == "ssictl" && ties::talks_to_daemon(pid))
 }
 
 impl Roster {
@@ -119,9 +112,13 @@ impl Roster {
             .binary_search_by_key(&pid, |program| program.pid)
             .is_ok()
     }
-}
 
-impl Roster {
+    /// The local connections that lead to these programs, or to a service that is kept.
+    pub(super) fn reaching(&self, stored: &[Program]) -> Reached {
+        let pids = stored.iter().flat_map(|one| proc::family(one.pid));
+        &clients::reaching(pids) | &self.served
+    }
+
     /// Adds a program, whose service has the `fate`.
     fn add(&mut self, program: Program, fate: Option<&Fate>) {
         let Program { pid, uid, .. } = program;
@@ -216,6 +213,12 @@ impl Images {
             roster
                 .wrappers
                 .extend(wrappers::all(&here).into_iter().filter(is_meant));
+            let kept = roster
+                .units
+                .iter()
+                .filter(|unit| unit.role == Role::Whole && unit.user.is_none());
+            let kept = kept.flat_map(|unit| cgroup_limits::members(&proc::cgroup(unit.main)));
+            roster.served = clients::reaching(kept);
             if !settings.keep_logins {
                 roster.leave_logins();
             }
@@ -233,12 +236,14 @@ impl Images {
         };
         let about = |service| {
             format!(
-                "{service} has clients on other machines, whose connections `keep_services` in ssid.toml would save"
+                "{service} has clients whose TCP connections `keep_services` in ssid.toml would save"
             )
         };
         let of_hooks =
             "a dry run calls no hook, so it refuses programs whose devices a hook would free";
-        let all = clients::served_by(is_meant).into_iter().map(about);
+        let all = clients::served_by(is_meant, &roster.reaching(&roster.programs))
+            .into_iter()
+            .map(about);
         let is_kept = |name: &&String| {
             let mut kept = roster
                 .programs

@@ -4,52 +4,89 @@
 //! again for a placeholder in the unit, and the stubs join that.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 
 use super::Unit;
-use crate::migration::sandbox;
+use crate::migration::{cgroup_filters, sandbox};
 use crate::process::service::Service;
 use crate::process::unit_file::Properties;
 use crate::process::{mounts, proc};
 
-/// The settings of filters, with their usual values.
-const FILTERS: [(&str, &str); 7] = [
-    ("DevicePolicy", "auto"),
-    ("DeviceAllow", ""),
-    ("IPAddressDeny", ""),
-    ("RestrictNetworkInterfaces", ""),
-    ("RestrictFileSystems", ""),
-    ("SocketBindDeny", ""),
-    ("MemoryDenyWriteExecute", "no"),
+/// The settings that confine a process, beside those that filter its cgroup.
+const FURTHER_SETTINGS: [&str; 2] = ["RestrictFileSystems", "MemoryDenyWriteExecute"];
+/// What is mounted below these depends on the kernel, on systemd, or on who is logged in.
+const CHANGING: [&str; 6] = [
+    "/proc",
+    "/sys",
+    "/dev",
+    "/run/user",
+    "/run/systemd",
+    "/run/credentials",
 ];
 
-/// The mounts of a process that the machine does not have like that: for each its type, its flags and its place.
-fn own_mounts(pid: u32) -> BTreeSet<String> {
+/// The mounts of a process that the machine does not have like that: for each its place, its type and its flags.
+fn own_mounts(pid: u32) -> BTreeSet<(PathBuf, String, String)> {
     let all = |pid| {
-        let line =
-            |m: mounts::Mounted| format!("{} {} {}", m.fs_type, m.flags, m.path.escape_ascii());
-        BTreeSet::from_iter(mounts::of(pid).into_iter().map(line))
+        let parts = |m: mounts::Mounted| (m.place().to_owned(), m.fs_type, m.flags);
+        BTreeSet::from_iter(mounts::of(pid).into_iter().map(parts))
     };
+    let mut own = &all(pid) - &all(1);
     // Those of logins come and go.
-    (&all(pid) - &all(1))
-        .into_iter()
-        .filter(|line| !line.contains(" /run/user/") && !line.contains(" /run/credentials/"))
+    own.retain(|one| !one.0.starts_with("/run/user") && !one.0.starts_with("/run/credentials"));
+    own
+}
+
+/// The places at which a process has something mounted, as far as each start of its unit should mount them again.
+fn mount_points(pid: u32) -> BTreeSet<String> {
+    let lasts = |one: &&mounts::Mounted| !CHANGING.iter().any(|top| one.place().starts_with(top));
+    let all = mounts::of(pid);
+    let lasting = all.iter().filter(lasts);
+    lasting
+        .map(|one| one.path.escape_ascii().to_string())
         .collect()
 }
 
-/// Notes about the file systems in memory that a unit makes for its process `pid`, and that come back empty.
-pub(super) fn losses(unit: &Unit, pid: u32) -> Vec<String> {
-    let is_lost = |place: &&str| !["/dev", "/tmp", "/var/tmp"].contains(place);
-    let note = |line: String| {
-        let (_, place) = line.strip_prefix("tmpfs rw")?.split_once(' ')?;
-        Some(place)
-            .filter(is_lost)
-            .map(|place| format!("it loses what is in {place}"))
+/// Adds the mounts of its process `pid` to a hardened unit. Returns notes about the file systems in memory that come back empty.
+pub(super) fn note_mounts(unit: &mut Unit, pid: u32) -> Vec<String> {
+    if !unit.is_hardened {
+        return Vec::new();
+    }
+    let pid = if sandbox::is_made_by_user(pid) {
+        unit.main
+    } else {
+        pid
     };
-    let all = unit.is_hardened.then(|| own_mounts(pid));
-    all.into_iter().flatten().filter_map(note).collect()
+    unit.mounts = &mount_points(pid) - &mount_points(1);
+    let is_lost = |(place, kind, flags): &(PathBuf, String, String)| {
+        let is_kept = |top: &&str| place == Path::new(top);
+        kind == "tmpfs"
+            && flags.starts_with("rw")
+            && !["/dev", "/tmp", "/var/tmp"].iter().any(is_kept)
+            && !unit
+                .directories
+                .iter()
+                .any(|name| *place == Path::new("/run").join(name))
+    };
+    let lost = own_mounts(pid).into_iter().filter(is_lost);
+    lost.map(|one| format!("it loses what is in {}", one.0.display()))
+        .collect()
+}
+
+/// Checks that the new start of a unit has given the process `pid` all mounts that the parked processes had. A command of the unit
+/// may have made some itself, to hide files.
+pub(super) fn must_have_mounts(unit: &Unit, pid: u32) -> Result<(), Failure> {
+    let missing = &unit.mounts - &mount_points(pid);
+    missing.first().map_or(Ok(()), |place| {
+        let advice = "an administrator's --force does without it";
+        let text = format!(
+            "{} no longer gets its mount at {place}; {advice}",
+            unit.name
+        );
+        Err(Failure::refused(Reason::Namespace, text))
+    })
 }
 
 /// Whether a service that runs is hardened.
@@ -59,8 +96,9 @@ pub(in crate::checkpoint) fn is_hardened(shown: &Properties) -> bool {
         .parse()
         .ok()
         .and_then(proc::mount_namespace);
-    let is_set = |(name, usual): &(&str, &str)| !["", "~", usual].contains(&shown.get(name));
-    main.is_some_and(|main| Some(main) != proc::mount_namespace(1)) || FILTERS.iter().any(is_set)
+    let mut settings = cgroup_filters::names().chain(FURTHER_SETTINGS);
+    main.is_some_and(|main| Some(main) != proc::mount_namespace(1))
+        || settings.any(|name| cgroup_filters::is_set(shown.get(name)))
 }
 
 /// The hardened unit among `kept` in which the process `pid` is.

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::{fs, io};
 
-use super::leave::{self, awaited, is_among};
+use super::leave::{self, awaited};
 use super::sessions::Session;
-use super::{CRON, Role, Unit, Units, markers, runtime};
+use super::{CRON, Role, Unit, Units, confinement, markers, runtime};
 use crate::checkpoint::error::{Result, declined, unavailable};
 use crate::checkpoint::lock;
 use crate::checkpoint::store::Store;
@@ -28,19 +28,7 @@ fn make_cgroup((directory, limits): (PathBuf, Limits)) -> io::Result<()> {
         return Ok(());
     }
     fs::create_dir_all(&directory)?;
-    for (file, value) in limits {
-        let controller = format!("+{}", file.split('.').next().unwrap_or_default());
-        for above in Vec::from_iter(directory.ancestors().skip(1)).iter().rev() {
-            let control = fs::File::options()
-                .write(true)
-                .open(above.join("cgroup.subtree_control"));
-            drop(
-                control.and_then(|mut file| io::Write::write_all(&mut file, controller.as_bytes())),
-            );
-        }
-        drop(fs::write(directory.join(file), value));
-    }
-    Ok(())
+    cgroup_limits::set(&directory, &limits).inspect_err(|_| drop(fs::remove_dir(&directory)))
 }
 
 impl Units {
@@ -54,11 +42,13 @@ impl Units {
     }
 
     /// Checks that no service has started anew, and makes their cgroups and directories. `request` loses the limits that these
-    /// have. `directory` has the units of systemd. Returns the mounts of a hardened unit.
+    /// have. `directory` has the units of systemd. Returns the mounts of a hardened unit. If it `is_forced`, the processes do without
+    /// the limits and mounts that cannot be made again.
     pub(in crate::checkpoint) fn prepare(
         &self,
         directory: &Path,
         request: &mut Prepare,
+        is_forced: bool,
     ) -> Result<Option<GuestMounts>> {
         /// Several images may return into one unit.
         static STARTING: Mutex<()> = Mutex::new(());
@@ -104,10 +94,25 @@ impl Units {
                 let _turn = lock(&STARTING);
                 let pid = file.confined_process((unit.role == Role::Whole).then_some(anchor));
                 let pid = pid.map_err(|e| unavailable(format!("{}: {e}", unit.name)))?;
+                if !is_forced {
+                    confinement::must_have_mounts(unit, pid)?;
+                }
                 mounts = Some(GuestMounts::of_unit(pid)?);
             }
-            let cgroup = (cgroup_limits::directory(&unit.cgroup), unit.limits.clone());
-            file.manager().act(cgroup, make_cgroup)?;
+            let make = |limits| {
+                let cgroup = (cgroup_limits::directory(&unit.cgroup), limits);
+                file.manager().act(cgroup, make_cgroup)
+            };
+            match make(unit.limits.clone()) {
+                Err(_) if is_forced => make(Limits::new())?,
+                made => made.map_err(|e| {
+                    let advice = "an administrator's --force drops them";
+                    unavailable(format!(
+                        "{} cannot get its limits: {e}; {advice}",
+                        unit.name
+                    ))
+                })?,
+            }
             if let Some(needs) = &mut request.needs {
                 needs.cgroups.retain(|group| group.present != unit.cgroup);
             }
@@ -154,26 +159,34 @@ impl Units {
         Ok(notes)
     }
 
-    /// Gives the units their own commands back after [`Self::start`], whether or not the processes run.
-    pub(in crate::checkpoint) fn settle(&self, directory: &Path, store: &Store) {
-        self.release(directory, store);
+    /// Gives the units their own commands back after [`Self::start`], whether or not the processes run. Returns those that their
+    /// managers have to read again.
+    pub(in crate::checkpoint) fn settle(&self, directory: &Path, store: &Store) -> Vec<Unit> {
+        let mut changed = self.release(directory, store);
         let anchored = self.services.iter().filter(|unit| unit.is_anchored());
         for (unit, file) in anchored.filter_map(|unit| Some((unit, unit.file(directory)?))) {
-            leave::forget(unit);
+            if !leave::is_remembered(unit) {
+                continue;
+            }
             let is_ours = |shown: Properties| shown.get("ExecStart").contains("--anchor");
             let is_void = !proc::is_alive(unit.main) && file.show().is_ok_and(is_ours);
             let stopped = is_void.then(|| file.stop()).transpose();
-            if let Err(e) = stopped.and(file.set("")) {
+            if let Err(e) = stopped.and(file.write("")) {
                 tracing::warn!(
                     "{} may lack its own commands until a reboot: {e}",
                     file.service
                 );
             }
+            changed.push(unit.clone());
         }
+        changed
     }
 
-    /// This image is not awaited any more. Unless others are, its services lose their markers, and its spawners start.
-    pub(in crate::checkpoint) fn release(&self, directory: &Path, store: &Store) {
+    /// This image is not awaited any more. Unless others are, its services lose their markers, and its spawners start. Returns those
+    /// that their managers have to read again.
+    pub(in crate::checkpoint) fn release(&self, directory: &Path, store: &Store) -> Vec<Unit> {
+        /// If a unit lost its placeholder while systemd still waits for that, its start would fail and kill the programs.
+        static RELEASING: Mutex<()> = Mutex::new(());
         // After a boot, that start waits for the whole resume.
         if self
             .services
@@ -182,23 +195,28 @@ impl Units {
         {
             drop(Manager::new(directory, None).systemctl(&["start", "--no-block", CRON]));
         }
-        let mut affected = self
+        let is_affected = |unit: &&Unit| match unit.role {
+            Role::Host => unit.is_hardened,
+            Role::Whole => unit.starts_at_boot,
+            Role::Spawner | Role::Apart => true,
+        };
+        let is_awaited = |unit: &Unit| awaited(store).any(|other| other == unit.key());
+        let mut changed = Vec::new();
+        for unit in self
             .services
             .iter()
-            .filter(|unit| unit.role != Role::Host || unit.is_hardened)
-            .peekable();
-        let awaited = affected.peek().map(|_| awaited(store)).unwrap_or_default();
-        for unit in affected.filter(|unit| !is_among(unit, &awaited)) {
+            .filter(is_affected)
+            .filter(|unit| !is_awaited(unit))
+        {
             markers::remove(directory, unit);
             if let Some(file) = unit.file(directory).filter(|_| unit.role != Role::Whole) {
-                let started = file
-                    .end_placeholder()
-                    .and(file.set(""))
-                    .and(file.systemctl(&["start", "--no-block"]));
-                if let Err(e) = started {
+                let _turn = lock(&RELEASING);
+                if let Err(e) = file.start_anew(unit.role == Role::Spawner) {
                     tracing::warn!("{} may not have started: {e}", unit.name);
                 }
+                changed.push(unit.clone());
             }
         }
+        changed
     }
 }

@@ -6,33 +6,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-
 use super::{CRON, Role, Unit, Units, markers};
 use crate::checkpoint::store::Store;
 use crate::process::hold::{Manager, for_each_manager};
 use crate::process::service::Service;
 use crate::process::unit_file::UnitFile;
-use crate::process::{cgroup_limits, proc};
+use crate::process::{cgroup_limits, job, proc};
 use crate::transport::messages::checkpoint::Purpose;
 
 /// Has a file for each service that is muted, for the next run of the daemon.
 const MUTED: &str = "/run/ssid/muted";
 
-fn note_of(unit: &Unit) -> PathBuf {
-    let manager = unit.user.map_or("system".to_owned(), |uid| uid.to_string());
-    Path::new(MUTED).join(format!("{manager}-{}", unit.name))
+fn note_of(unit: &Unit) -> io::Result<PathBuf> {
+    let service = unit.service().ok_or(io::ErrorKind::InvalidFilename)?;
+    Ok(service.file_in(MUTED))
 }
 
 /// Leaves a note that a unit has settings of this daemon, which [`unmute`] removes if the daemon ends before it does so.
 pub(super) fn remember(unit: &Unit) -> io::Result<()> {
     fs::create_dir_all(MUTED)?;
-    fs::write(note_of(unit), serde_json::to_vec(unit)?)
+    fs::write(note_of(unit)?, serde_json::to_vec(unit)?)
+}
+
+pub(super) fn is_remembered(unit: &Unit) -> bool {
+    note_of(unit).is_ok_and(|note| note.exists())
 }
 
 pub(super) fn forget(unit: &Unit) {
-    let _ = fs::remove_file(note_of(unit));
+    let _ = note_of(unit).and_then(fs::remove_file);
 }
 
 /// Does something for each unit, and has its manager read the result.
@@ -67,24 +68,18 @@ pub(in crate::checkpoint) fn mute(directory: &Path, kept: &[Unit]) {
     });
 }
 
-/// The services that parked images wait to return into, or that wait for these.
-pub(super) fn awaited(store: &Store) -> Vec<Unit> {
-    let mut heads = store.heads();
-    heads.retain(|head| head.purpose() == Purpose::Parked);
-    let of_image = |id, is_given_up: bool| {
-        let mut all = Units::read(store, id).unwrap_or_default().services;
-        all.retain(|unit| !is_given_up || unit.role == Role::Whole);
-        all
-    };
-    let all = heads
-        .iter()
-        .flat_map(|head| of_image(&head.id, !head.trouble.is_empty()));
-    all.collect()
-}
-
-pub(super) fn is_among(unit: &Unit, all: &[Unit]) -> bool {
-    all.iter()
-        .any(|other| (other.user, &other.name) == (unit.user, &unit.name))
+/// The services that parked images wait to return into, or that wait for these. Each comes with the user of its manager.
+pub(super) fn awaited(store: &Store) -> impl Iterator<Item = (Option<u32>, String)> {
+    let parked = store
+        .heads()
+        .into_iter()
+        .filter(|head| head.purpose() == Purpose::Parked);
+    parked.flat_map(move |head| {
+        let mut all = Units::read(store, &head.id).unwrap_or_default().services;
+        // An image that was given up holds up no spawner.
+        all.retain(|unit| head.trouble.is_empty() || unit.role == Role::Whole);
+        all.into_iter().map(|unit| (unit.user, unit.name))
+    })
 }
 
 /// Kills the spawners whose programs are about to end, so that they do not see it. The processes `spared` are those of programs.
@@ -95,33 +90,20 @@ pub(in crate::checkpoint) fn kill_spawners(
     kept: &[Unit],
     spared: impl Iterator<Item = u32>,
 ) {
-    let awaited = awaited(store);
-    if awaited.is_empty() {
-        return;
-    }
-    if awaited
-        .iter()
-        .any(|unit| unit.user.is_none() && unit.name == CRON)
-    {
+    let awaited = BTreeSet::from_iter(awaited(store));
+    if awaited.contains(&(None, CRON.to_owned())) {
         drop(Manager::new(directory, None).systemctl(&["stop", "--no-block", CRON]));
     }
     let spawners = kept.iter().filter(|unit| unit.role == Role::Spawner);
     let spared = BTreeSet::from_iter(spared);
-    for unit in spawners.filter(|unit| is_among(unit, &awaited)) {
+    for unit in spawners.filter(|unit| awaited.contains(&unit.key())) {
         let cgroup = proc::cgroup(unit.main);
         if !Service::of_cgroup(&cgroup).is_some_and(|service| unit.is(&service)) {
             continue;
         }
-        let text = fs::read_to_string(cgroup_limits::directory(&cgroup).join("cgroup.procs"));
-        let text = text.unwrap_or_default();
-        let own = text.lines().filter_map(|pid| pid.parse::<u32>().ok());
-        let own = Vec::from_iter(own.filter(|pid| !spared.contains(pid)));
-        // None may see the end of another.
-        for signal in [Signal::SIGSTOP, Signal::SIGKILL] {
-            for pid in &own {
-                let _ = kill(Pid::from_raw(pid.cast_signed()), signal);
-            }
-        }
+        let mut own = cgroup_limits::members(&cgroup);
+        own.retain(|pid| !spared.contains(pid));
+        job::kill_together(&own);
     }
 }
 
@@ -131,14 +113,13 @@ pub(in crate::checkpoint) fn unmute(directory: &Path, store: &Store) {
     let read =
         |note: fs::DirEntry| serde_json::from_slice::<Unit>(&fs::read(note.path()).ok()?).ok();
     let muted = Vec::from_iter(notes.filter_map(read));
-    let awaited = if muted.is_empty() {
-        Vec::new()
-    } else {
-        awaited(store)
-    };
+    if muted.is_empty() {
+        return;
+    }
+    let awaited = BTreeSet::from_iter(awaited(store));
     change_each(directory, muted.into_iter(), move |unit, file| {
         forget(unit);
-        let (is_parked, has_ended) = (is_among(unit, &awaited), !proc::is_alive(unit.main));
+        let (is_parked, has_ended) = (awaited.contains(&unit.key()), !proc::is_alive(unit.main));
         if has_ended && file.has_manager() {
             // This returns when the manager has seen the end.
             file.systemctl(&["stop", "--job-mode=ignore-dependencies"])?;

@@ -12,7 +12,7 @@ use zbus::zvariant::Value;
 use super::{ORIGIN, mark_of, read};
 use crate::migration::plan::cpus;
 use crate::migration::user_scope::{Properties, UserScope, users_are_limited};
-use crate::process::cgroup_limits::{Limits, directory, set_on};
+use crate::process::cgroup_limits::{self, Limits, directory, set_on};
 use crate::transport::messages::plan::Origin;
 
 /// The properties of a unit for these limits. `None` if one is unknown or malformed.
@@ -95,17 +95,7 @@ pub(super) fn create(
             .block_on(scope.create_for_job(cgroup, properties, pid))?;
     } else {
         fs::create_dir(directory(cgroup))?;
-        let set = |(file, value): (&String, &String)| {
-            let controller = file.split('.').next().unwrap_or_default();
-            fs::write(
-                directory(cgroup).with_file_name("cgroup.subtree_control"),
-                format!("+{controller}"),
-            )?;
-            fs::write(directory(cgroup).join(file), value)
-        };
-        limits
-            .iter()
-            .try_for_each(set)
+        cgroup_limits::set(&directory(cgroup), limits)
             .and_then(|()| join(cgroup, pid))
             .inspect_err(|_| drop(fs::remove_dir(directory(cgroup))))?;
     }

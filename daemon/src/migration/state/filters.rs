@@ -18,10 +18,7 @@ impl State for Filters {
     }
 
     fn survey(tree: &Tree) -> Result<Self, Failure> {
-        if tree.intent().in_unit {
-            return Ok(Self(Vec::new()));
-        }
-        let rules = cgroup_filters::needed_by(&tree.pids)?;
+        let rules = cgroup_filters::needed_by(&tree.pids, tree.intent().in_unit)?;
         // At its home, a program returns into its own cgroup.
         Ok(Self(if tree.selection.goes_home {
             Vec::new()

@@ -3,7 +3,6 @@
 //! Asks systemd about the services that have programs, and decides what a park does with each. Blocks.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 
 use crate::base::config::Checkpoints as Settings;
@@ -13,7 +12,7 @@ use crate::process::programs::Program;
 use crate::process::service::Service;
 use crate::process::stat::Stat;
 use crate::process::unit_file::{Properties, UnitFile};
-use crate::process::{job, proc};
+use crate::process::{clocks, job, proc};
 
 pub(super) const STARTED_ANEW: &str = "systemd or cron starts it anew";
 /// The most services of one user that return into their units.
@@ -47,12 +46,10 @@ pub(super) fn is_hosted(program: &Program, main: u32) -> bool {
     let Some(stat) = Stat::of(program.pid).filter(|_| main != program.pid) else {
         return false;
     };
-    let clocks = |pid| fs::read_link(proc::directory(pid).join("ns/time")).ok();
     match Service::of_cgroup(&proc::cgroup(stat.parent)) == program.service {
         true => stat.session == program.pid && !job::LAUNCHERS.contains(&&*proc::comm(stat.parent)),
         false => {
-            clocks(program.pid) != clocks(1)
-                || proc::started(main).is_none_or(|at| stat.started < at)
+            clocks::are_own(program.pid) || proc::started(main).is_none_or(|at| stat.started < at)
         }
     }
 }
