@@ -345,7 +345,20 @@ fn names(cluster: &Cluster) -> Result<()> {
         let why = || format!("on n2: {here}, from n1: {there}; was its name taken for its state?");
         Ok((!is_same).then(why))
     })?;
-    for mut proc in [odd, wide] {
+    // Its own node shows more than the 16 KiB that the others get.
+    let longer = long.repeat(9);
+    let words = ["python3", "-c", "import time; time.sleep(1000)", &longer];
+    let wider = Proc::start(cluster, &Start::system(&words).home(N2))?;
+    let shown = look(
+        cluster,
+        N2,
+        &format!("wc -c </proc/{}/cmdline", wider.pid()),
+    )?;
+    ensure!(
+        shown.parse::<usize>()? > longer.len(),
+        "n2 shows {shown} bytes"
+    );
+    for mut proc in [odd, wide, wider] {
         look(cluster, N1, &format!("kill {}", proc.pid()))?;
         proc.must_end(End::Signal(15))?;
     }

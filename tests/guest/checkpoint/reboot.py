@@ -1,6 +1,9 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: MIT OR Apache-2.0
-"""`serve PORT` echoes. `ADDRESS PORT` sends numbered blocks ahead, checks their echo, and prints the count or the error."""
+"""`serve PORT` echoes. `ADDRESS PORT` sends numbered blocks ahead, checks their echo, and prints the count or the error.
+
+`ask PORT` shuts its connection down for writing, and waits for an answer that never comes.
+"""
 
 import errno
 import itertools
@@ -16,6 +19,8 @@ def block(number):
 
 
 def echo(link):
+    if not link.recv(1, socket.MSG_PEEK):
+        threading.Event().wait()
     while data := link.recv(65536):
         link.sendall(data)
 
@@ -38,8 +43,15 @@ def talk(address, port):
         time.sleep(0.5)
 
 
+def ask(port):
+    link = socket.create_connection(("127.0.0.1", port))
+    link.shutdown(socket.SHUT_WR)
+    print("waits", flush=True)
+    print(link.recv(1), flush=True)
+
+
 try:
-    serve(int(sys.argv[2])) if sys.argv[1] == "serve" else talk(sys.argv[1], int(sys.argv[2]))
+    {"serve": serve, "ask": ask}.get(sys.argv[1], lambda port: talk(sys.argv[1], port))(int(sys.argv[2]))
 except OSError as error:
     print(errno.errorcode[error.errno], flush=True)
     signal.pause()

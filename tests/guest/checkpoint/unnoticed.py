@@ -11,12 +11,17 @@ TOKEN = "a-token-for-the-tests"
 HEADERS = {"Authorization": f"token {TOKEN}"}
 USERS = ["user", "anna"]
 CONFIGURATION = f"""
+from jupyterhub.objects import Server
 from jupyterhub.spawner import LocalProcessSpawner
 from systemdspawner import SystemdSpawner
 
 class Either(LocalProcessSpawner):
     def __new__(cls, **arguments):
         return (SystemdSpawner if arguments["user"].name == "anna" else LocalProcessSpawner)(**arguments)
+
+# The hub gives its proxy ten seconds to start, and has no setting for emulated CPUs.
+wait_up = Server.wait_up
+Server.wait_up = lambda self, timeout=10, **more: wait_up(self, max(timeout, 60), **more)
 
 c.JupyterHub.spawner_class = Either
 c.JupyterHub.bind_url = "http://:8000"

@@ -23,6 +23,8 @@ pub(super) fn tests() -> Vec<Test> {
         single("reboot-unfit", "unfit_jobs"),
         single("reboot-fuse", "on_fuse"),
         Test::new("reboot-together", together).on(Leg::Single),
+        Test::new("reboot-loopback", loopback).on(Leg::Single),
+        Test::new("reboot-hardened", |c| sh(c, N1, "hardened_units")).on(Leg::Systemd),
         Test::new("reboot-many", many).on(Leg::Single),
         Test::new("reboot-hooks", hooks).on(Leg::Single),
         Test::new("reboot-interrupted", interrupted).on(Leg::Single),
@@ -45,6 +47,13 @@ fn together(cluster: &Cluster) -> Result<()> {
     sh(cluster, N1, "start_watchers; park")?;
     boot(cluster, N1)?;
     sh(cluster, N1, "check_watchers; end_all")
+}
+
+/// A connection between two parked programs goes on, also if they are in different images.
+fn loopback(cluster: &Cluster) -> Result<()> {
+    sh(cluster, N1, "start_local")?;
+    boot(cluster, N1)?;
+    sh(cluster, N1, "check_local")
 }
 
 /// Many programs wait for each other, and none of them keeps another from being stored or built.

@@ -15,12 +15,12 @@ soon() {
     return 1
 }
 
-# start NAME SCRIPT - starts a program of the user, as a login would leave it behind.
+# start NAME SCRIPT [UID] - starts a program of the user, as a login would leave it behind.
 start() {
-    local scope=()
-    if [ -d /run/systemd/system ]; then scope=(systemd-run -q --scope --slice=user-1000.slice); fi
+    local scope=() uid=${3:-1000}
+    if [ -d /run/systemd/system ]; then scope=(systemd-run -q --scope "--slice=user-$uid.slice"); fi
     rm -f "$LOGS/$1".{log,pid}
-    "${scope[@]}" setpriv --reuid 1000 --regid 1000 --clear-groups setsid -f \
+    "${scope[@]}" setpriv --reuid "$uid" --regid "$uid" --clear-groups setsid -f \
         sh -c "exec >>$LOGS/$1.log 2>&1; echo \$\$ >$LOGS/$1.pid; $2" </dev/null &>/dev/null
     soon test -s "$LOGS/$1.pid"
 }
@@ -91,6 +91,57 @@ both_directions() {
         ssictl resume --parked
         talks four six client client6
     done
+    end_all
+}
+
+add_bob() { id bob &>/dev/null || useradd --uid 1700 --create-home --shell /bin/bash --password '*' bob; }
+
+# Programs of two users talk over the loopback interface. A third one talks to root, whose program is not parked.
+start_local() {
+    add_bob
+    start server "exec python3 $TALK serve 7101" 1700
+    outside echo serve 7100
+    soon says server listens
+    soon says echo listens
+    start four "exec python3 $TALK 127.0.0.1 7101"
+    start six "exec python3 $TALK ::1 7101"
+    talks four six
+    for _ in 1 2; do
+        park
+        sleep 3
+        ssictl resume --parked
+        talks four six
+    done
+    # One end waits for the other.
+    park
+    ssictl resume "$(pid four)"
+    ssictl resume "$(pid six)"
+    sleep 3
+    ssictl resume "$(pid server)"
+    talks four six
+    start third "exec python3 $TALK 127.0.0.1 7100"
+    talks third
+    # It has sent all, and waits for an answer.
+    start asks "exec python3 $TALK ask 7100"
+    soon says asks waits
+    refused 'to 127.0.0.1:7100' ssictl drain --park --dry-run --strict
+    ssictl drain --park 2>&1 | tee /dev/stderr | grep -c '^warning: .* loses .*127.0.0.1:710' | grep -x 2
+}
+
+check_local() {
+    add_bob
+    soon ssictl resume --parked
+    soon none_is_parked
+    talks four six
+    is_reset third
+    is_reset asks
+    # The second start of a client finds that the server's connection is still there.
+    kill -STOP "$(pid server)"
+    sleep 3
+    kill -KILL "$(pid four)"
+    soon test ! -e "/proc/$(pid four)"
+    ssictl restart "$(pid four)"
+    is_reset four
     end_all
 }
 
@@ -285,6 +336,50 @@ on_fuse() {
     rm -r $far /var/tmp/reboot.files
 }
 
+# in_unit NAME ARGUMENT... - runs a transient unit with a private /tmp, whose command ends in a `sleep` of the user.
+in_unit() {
+    systemd-run -q --unit "$1" -p PrivateTmp=yes "${@:2}"
+    systemctl show -P MainPID "$1" >"$LOGS/$1.pid"
+    soon grep -qx sleep "/proc/$(pid "$1")/comm"
+}
+
+# What a hardened unit cannot get again is said beforehand, or keeps its program from running less confined.
+hardened_units() {
+    local said
+    in_unit files --uid user -p TemporaryFileSystem=/srv:mode=777 sh -c 'mkfifo /tmp/fifo; exec sleep infinity'
+    install -d -m 777 "/proc/$(pid files)/root/tmp/common"
+    install -o user /dev/null "/proc/$(pid files)/root/tmp/common/mine"
+    in_unit hides --uid user sleep infinity
+    nsenter --target "$(pid hides)" --mount mount -t tmpfs -o ro hidden /opt
+    # systemd leaves the last filter on a slice that runs.
+    in_unit filtered --uid user --slice system-filtered sleep infinity
+    systemctl set-property --runtime system-filtered.slice IPAddressDeny=multicast
+    systemctl set-property --runtime system-filtered.slice IPAddressDeny=
+    said=$(ssictl reboot --dry-run 2>&1) || true
+    echo "$said" >&2
+    grep -q "$(pid files) .*loses what is in /srv" <<<"$said"
+    grep -q "$(pid files) .*loses /tmp/common/mine" <<<"$said"
+    grep -q "$(pid filtered) .*by a BPF program" <<<"$said"
+    systemctl stop system-filtered.slice
+    ssictl drain --self --until-boot --park
+    user ssictl resume "$(pid files)"
+    test -p "/proc/$(pid files)/root/tmp/fifo"
+    refused 'no longer gets its mount at /opt' user ssictl resume "$(pid hides)" --force
+    ssictl resume "$(pid hides)" --force
+    systemctl stop files hides
+    # While systemd does not answer, a stored program would run outside the slice of its user.
+    start plain 'exec sleep infinity'
+    user ssictl suspend "$(pid plain)"
+    pkill -STOP -x dbus-daemon
+    said=$(ssictl resume "$(pid plain)" 2>&1) || true
+    pkill -CONT -x dbus-daemon
+    grep 'systemd does not take it into user-1000.slice' <<<"$said"
+    soon ssictl resume "$(pid plain)"
+    grep /user-1000.slice/ "/proc/$(pid plain)/cgroup"
+    ssictl node uncordon n1
+    end_all
+}
+
 COUNTERS=(one two three)
 
 start_counters() {
@@ -310,7 +405,7 @@ continue_counters() {
 
 has_part() { compgen -G "/var/lib/ssid/images/[1-9]*/$1"; }
 has_frozen() { set -- "$1" /run/ssid/frozen/*; [ -e "$2" ] && (($# > $1)); }
-has_ended_one() { ! kill -0 "$(pid one)" "$(pid two)" || ! kill -0 "$(pid three)"; }
+has_ended_one() { for name in "${COUNTERS[@]}"; do kill -0 "$(pid "$name")" || return 0; done; return 1; }
 runs_one() { pgrep -f 'done counter$'; }
 
 # at_moment COMMAND CONDITION ACTION - starts the command, and acts as soon as the condition holds or the command has ended.
@@ -327,6 +422,15 @@ local_work() {
     sleep 3
     start plain 'exec sleep infinity'
     ssictl drain --self --dry-run --strict 2>&1 | grep 'user 1000 has files in /scratch'
+    mkdir /crowded
+    mount -t tmpfs crowded /crowded
+    (cd /crowded && seq 50000 | xargs mkdir)
+    start deep 'exec env WORK=/crowded/7/work sleep infinity'
+    refused "$(pid deep) sleep may work in /crowded" ssictl drain --self --dry-run --strict
+    kill "$(pid deep)"
+    ssictl drain --self --dry-run 2>&1 | grep '/crowded is too large to be searched'
+    umount /crowded
+    rmdir /crowded
     start job 'exec env WORK=/scratch/old sleep infinity'
     start agent 'exec ssh-agent -D -a /tmp/reboot.agent'
     soon test -S /tmp/reboot.agent

@@ -5,67 +5,123 @@
 use anyhow::Result;
 
 use super::reboot::{off, sh as with_steps};
-use crate::harness::cluster::{Cluster, N1, N2, Node};
+use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
 use crate::harness::packages;
 use crate::harness::suite::{Leg, Test};
-use crate::install::installed::setup::{FILES, booted, install, reboot_with, set_up};
+use crate::install::installed::setup::{
+    FILES, booted, install, installed_cluster, reboot_with, set_up,
+};
 
 const STEPS: &str = include_str!("unnoticed.sh");
 const PROGRAM: &str = "unnoticed.py";
 const HUB: &[u8] = include_bytes!("../../guest/checkpoint/unnoticed.py");
 
+const REBOOT: &str = "setsid -f ssictl reboot --accept losses </dev/null &>/var/tmp/said";
+
 pub(super) fn tests() -> Vec<Test> {
-    vec![Test::new("unnoticed", unnoticed).on(Leg::Pair)]
+    vec![
+        Test::new("unnoticed", alone).on(Leg::Pair),
+        Test::new("unnoticed", in_cluster).on(Leg::Trio),
+    ]
 }
 
-fn sh(cluster: &Cluster, on: Node, steps: &str) -> Result<()> {
-    with_steps(cluster, on, &format!("{STEPS}\n{steps}"))
+fn run(cluster: &Cluster, steps: &[(Node, &str)]) -> Result<()> {
+    let one = |(on, step): &(Node, &str)| with_steps(cluster, *on, &format!("{STEPS}\n{step}"));
+    steps.iter().try_for_each(one)
 }
 
-/// n1 reboots twice: by `ssictl reboot`, and plainly into another kernel.
-fn unnoticed(cluster: &Cluster) -> Result<()> {
-    let run = |steps: &[(Node, &str)]| {
-        steps
-            .iter()
-            .try_for_each(|(on, step)| sh(cluster, *on, step))
-    };
-    cluster.on_all(&cluster.nodes(), |on| {
-        booted(cluster, on)?;
-        sh(cluster, on, "")?;
+/// Gives the server n1 and its client n2 the program that stands for a browser.
+fn bring_browser(cluster: &Cluster) -> Result<()> {
+    let bring = |on| {
+        run(cluster, &[(on, "")])?;
         cluster.write(on, &format!("/home/user/reboot/{PROGRAM}"), 0o644, HUB)
-    })?;
+    };
+    cluster.on_all(&[N1, N2], bring).map(drop)
+}
+
+/// Installs the module for the newest kernel on n1, and returns the release of that.
+fn update_kernel(cluster: &Cluster) -> Result<&'static str> {
+    let [new, _] = packages::releases()?;
+    packages::bring(cluster, N1, FILES, new)?;
+    install(cluster, N1).map(|_| new)
+}
+
+/// A single server reboots twice: by `ssictl reboot`, and plainly into another kernel.
+fn alone(cluster: &Cluster) -> Result<()> {
+    cluster.on_all(&cluster.nodes(), |on| booted(cluster, on))?;
+    bring_browser(cluster)?;
     packages::bring(cluster, N1, FILES, &cluster.sh(N1, "uname -r")?)?;
     set_up(cluster, N1)?;
-    packages::bring(cluster, N1, FILES, packages::releases()?[0])?;
-    install(cluster, N1)?;
-    run(&[
-        (N1, "start_database; start_hub; prepare_logins"),
-        (N2, "begin_transaction"),
-        (N1, "with_stranger; name_database"),
-        (N2, "hub begin user"),
-        (N2, "hub begin anna"),
-        (N2, "log_in"),
-        (N1, "start_units; start_on_fuse"),
-        (
-            N1,
-            "lock_bob_at_shutdown; setsid -f ssictl reboot --accept losses </dev/null &>/var/tmp/said",
-        ),
-    ])?;
+    let new = update_kernel(cluster)?;
+    run(
+        cluster,
+        &[
+            (N1, "start_database; start_hub; prepare_logins"),
+            (N1, "with_stranger; name_database"),
+            (N2, "begin_transaction"),
+            (N2, "hub begin user"),
+            (N2, "hub begin anna"),
+            (N2, "log_in_to_work; log_in_in_vain"),
+            (N1, "start_units; start_on_fuse"),
+            (N1, &format!("add_hook; lock_bob_at_shutdown; {REBOOT}")),
+        ],
+    )?;
     off(cluster, N1)?;
     cluster.start(N1)?;
     booted(cluster, N1)?;
-    run(&[
-        (N2, "check_logins"),
-        (N2, "hub goes-on user; hub goes-on anna"),
-        (N1, "check_units; check_lost_logins; check_fuse"),
-    ])?;
+    run(
+        cluster,
+        &[
+            (N2, "check_logins"),
+            (N2, "hub goes-on user; hub goes-on anna"),
+            (N1, "check_units; check_lost_logins; check_fuse"),
+        ],
+    )?;
 
-    reboot_with(cluster, N1, Some(packages::releases()?[0]))?;
-    run(&[
-        (N2, "check_logins; commit_transaction"),
-        (N2, "hub goes-on user; hub end user"),
-        (N2, "hub goes-on anna; hub end anna"),
-        (N1, "check_units; stop_units; check_database"),
-        (N2, "log_out"),
-    ])
+    reboot_with(cluster, N1, Some(new))?;
+    run(
+        cluster,
+        &[
+            (N2, "check_logins; commit_transaction"),
+            (N2, "hub goes-on user; hub end user"),
+            (N2, "hub goes-on anna; hub end anna"),
+            (N1, "check_units; stop_units; check_database"),
+            (N2, "log_out"),
+        ],
+    )
+}
+
+/// A node of three, which has `/home` from n3, boots another kernel. A job that needs nothing of it computes elsewhere meanwhile.
+fn in_cluster(cluster: &Cluster) -> Result<()> {
+    installed_cluster(cluster)?;
+    let new = update_kernel(cluster)?;
+    run(cluster, &[(N3, "serve_home"), (N1, "mount_home")])?;
+    bring_browser(cluster)?;
+    run(
+        cluster,
+        &[
+            (N1, "start_database; start_hub; prepare_logins"),
+            (N1, "name_database"),
+            (N2, "begin_transaction"),
+            (N2, "hub begin user"),
+            (N2, "log_in_to_work"),
+            (N1, &format!("start_job; {REBOOT}")),
+        ],
+    )?;
+    off(cluster, N1)?;
+    run(cluster, &[(N3, "talks job")])?;
+    cluster.start_with_kernel(N1, packages::series(new))?;
+    booted(cluster, N1)?;
+    run(
+        cluster,
+        &[
+            (N2, "check_logins; commit_transaction"),
+            (N2, "hub goes-on user; hub end user"),
+            (
+                N1,
+                &format!("test $(uname -r) = {new}; talks job; check_database"),
+            ),
+            (N2, "log_out"),
+        ],
+    )
 }

@@ -25,38 +25,45 @@ PLACE='echo "at $$ $(tty) $mark $(cut -d: -f3 /proc/self/cgroup) $(loginctl show
 
 prepare_logins() {
     echo 'user ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/user
-    id bob &>/dev/null || useradd --create-home --shell /bin/bash --password '*' bob
+    add_bob
     cp /etc/ssh/authorized/{user,bob}
     start echo "exec python3 $TALK serve 7101"
     soon says echo listens
 }
 
-log_in() {
+log_in_to_work() {
     window idle 'ssh -L 7200:127.0.0.1:7101 n1' '\$ ?$'
     answers idle "mark=here; $PLACE" '^at .* here .*session-.* active'
     grep '^at ' "$LOGS/window-idle.log" >"$LOGS/place"
     window root 'ssh -t n1 sudo -i' '# ?$'
     window vim 'ssh -t n1 tmux new-session vim -u NONE notes' 'notes'
     types vim i 'before the reboot'
-    window bob 'ssh bob@n1' '\$ ?$'
-    window leaves 'ssh -o ServerAliveInterval=10 n1' '\$ ?$'
-    answers leaves "for ((n = 0; ; n++)); do echo \$n | tee -a $LOGS/left.log; sleep 1; done" '^1$'
+    echo -n 'before the reboot' >"$LOGS/typed"
     head -c 3M /dev/urandom >"$LOGS/data"
     window rsync "rsync --bwlimit=2 --progress $LOGS/data n1:$LOGS/data" '%'
     outside forwarded 127.0.0.1 7200
     talks forwarded
 }
 
+log_in_in_vain() {
+    window bob 'ssh bob@n1' '\$ ?$'
+    window leaves 'ssh -o ServerAliveInterval=10 n1' '\$ ?$'
+    answers leaves "echo \$\$ >$LOGS/left.pid; for ((n = 0; ; n++)); do echo \$n | tee -a $LOGS/left.log; sleep 1; done" '^1$'
+}
+
 check_logins() {
     answers idle "$PLACE" '^at .* \.$'
     grep '^at ' "$LOGS/window-idle.log" | diff "$LOGS/place" -
     answers root 'echo "I am $(id -un)"' '^I am root'
-    types vim ', and after it' Escape ':w' Enter
-    soon shows vim written
-    test "$(as_user ssh n1 cat notes)" = 'before the reboot, and after it'
+    types vim ', and after it' Escape ':w' Enter A
+    echo -n ', and after it' >>"$LOGS/typed"
+    soon as_user ssh n1 "grep -qx '$(<"$LOGS/typed")' notes"
     talks forwarded
     lacks 'has ended' desk capture-pane -p -t :rsync
 }
+
+add_hook() { install -D /dev/stdin /etc/ssid/hooks.d/log <<<"#!/bin/sh
+echo \"\$@\" >>/var/tmp/hooks.\$(id -u)"; }
 
 lock_bob_at_shutdown() { systemd-run -q -p RemainAfterExit=yes -p 'ExecStop=usermod --lock bob' true; }
 
@@ -64,6 +71,9 @@ lock_bob_at_shutdown() { systemd-run -q -p RemainAfterExit=yes -p 'ExecStop=user
 check_lost_logins() {
     soon bash -c 'ssictl reboot status | grep -q "its login has not come back"'
     talks left
+    # It was stored a second time, to part it from its login.
+    [[ $(grep -w "$(pid left)" /var/tmp/hooks.1000 | cut -d ' ' -f 1 | xargs) = freeze*freeze*resume ]]
+    lacks 'hook' ssictl reboot status
     ssictl reboot status | grep -A 3 '^bob:' | grep 'is locked'
     test -z "$(pgrep -u bob -x bash)"
 }
@@ -91,7 +101,8 @@ start_units() {
         -p PermissionsStartOnly=yes -p MemoryDenyWriteExecute=yes -p IPAddressDeny=any sh -c "echo kept | tee /run/job/file >/tmp/private; exec sh $LOGS/system.sh"
     as_user systemd-run --user --unit timed -p RuntimeMaxSec=1d -p Restart=always -p "ExecStopPost=touch $LOGS/stopped" sleep 5006
     as_user at now <<<"sh $LOGS/at.sh"
-    as_user crontab - <<<"@reboot flock -n $LOGS/boot.lock sh $LOGS/boot.sh
+    as_user crontab - <<<"SHELL=/bin/bash
+@reboot flock -n $LOGS/boot.lock sh $LOGS/boot.sh
 * * * * * flock -n $LOGS/cron.lock sh $LOGS/cron.sh"
     talks user system at cron
     for name in user system at cron; do cat "/proc/$(pid $name)/cgroup"; done >"$LOGS/cgroups"
@@ -117,7 +128,7 @@ check_units() {
 
 # They are units like any other: they clean up, and their names become free.
 stop_units() {
-    soon bash -c '! compgen -G "/run/user/1000/systemd/user/*.d/*anchor*" && ! compgen -G "/run/systemd/system/*.d/*anchor*"'
+    soon bash -c '! compgen -G "/run/user/1000/systemd/user/*.d/*anchor*" && ! compgen -G "/run/systemd/system/*.d/*anchor*" | grep -v jupyterhub'
     as_user crontab -r
     as_user systemctl --user stop job
     systemctl stop "$(basename "$(<"/proc/$(pid system)/cgroup")")"
@@ -127,9 +138,12 @@ stop_units() {
 
 start_database() {
     echo "listen_addresses = '*'" >"$(echo /etc/postgresql/*/main)/conf.d/all.conf"
-    echo 'host all postgres samenet trust' >>"$(echo /etc/postgresql/*/main)/pg_hba.conf"
+    sed -i '1i host all postgres samenet trust' /etc/postgresql/*/main/pg_hba.conf
     systemctl enable --now postgresql
     soon pg_isready
+    echo "echo 'create temp sequence s;'; while sleep 1; do echo \"select nextval('s');\"; done" >"$LOGS/queries.sh"
+    start queries "sh $LOGS/queries.sh | psql -qAt -h localhost -U postgres"
+    talks queries
 }
 
 # The name service has modules, and does not know this user.
@@ -140,10 +154,14 @@ with_stranger() {
 }
 
 name_database() {
-    ssictl reboot --dry-run | grep 'postgresql@.* has clients on other machines'
+    ssictl reboot --dry-run | tee "$LOGS/said" >&2
+    grep 'postgresql@.* has clients whose' "$LOGS/said"
+    grep 'loses .*:5432' "$LOGS/said"
     printf '[checkpoints]\nkeep_services = ["postgresql"]\n' >>/etc/ssid/ssid.toml
     systemctl restart ssid
-    ssictl reboot --dry-run | grep 'is kept with its old libraries'
+    ssictl reboot --dry-run >"$LOGS/said"
+    grep 'is kept with its old libraries' "$LOGS/said"
+    lacks :5432 cat "$LOGS/said"
 }
 
 begin_transaction() {
@@ -157,6 +175,8 @@ commit_transaction() {
 }
 
 check_database() {
+    talks queries
+    pkill -f "$LOGS/queries.sh"
     soon bash -c '! compgen -G "/etc/systemd/system/*.d/*parked*"'
     systemctl restart postgresql
     soon pg_isready
@@ -187,4 +207,23 @@ check_fuse() {
     as_user sshfs n2:/tmp /home/user/far
     as_user ssictl resume "$(pid far)"
     kill "$(pid far)"
+}
+
+# Root of n1 makes homes there.
+serve_home() {
+    echo '/home n1(rw,sync,no_subtree_check,no_root_squash)' >/etc/exports
+    systemctl enable --now nfs-server
+    exportfs -r
+}
+
+mount_home() {
+    echo 'n3:/home /home nfs defaults 0 0' >>/etc/fstab
+    systemctl daemon-reload
+    mount /home
+}
+
+start_job() {
+    counting job >"$LOGS/job.sh"
+    start job "cd $LOGS; exec sh job.sh"
+    talks job
 }

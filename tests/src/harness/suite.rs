@@ -71,6 +71,8 @@ pub enum Leg {
     Server,
     /// Two such machines, of which the second gets no Unum.
     Pair,
+    /// Three such machines, which the test makes a cluster.
+    Trio,
     /// Four machines that are in no cluster.
     Forming,
     /// Four machines that the tests make a cluster. One of them is lost in each round.
@@ -117,6 +119,7 @@ impl Leg {
             Leg::Single => "single",
             Leg::Server => "server",
             Leg::Pair => "pair",
+            Leg::Trio => "trio",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
             Leg::Many => "many",
@@ -144,7 +147,7 @@ impl Leg {
             Leg::Site => (3, &["--stock", "--everyday", "--mem", "3072"]),
             Leg::Volumes => (3, &["--stock", "--volumes", "--mem", "768"]),
             Leg::Pods => (3, &["--stock", "--pods", "--mem", "1024"]),
-            Leg::Tour => (3, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
+            Leg::Tour | Leg::Trio => (3, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
             Leg::Single => (1, &["--template", "--no-form"]),
