@@ -82,6 +82,7 @@ struct Team {
 pub struct Worker {
     /// The rights with which it acts.
     pub user: FileUser,
+    enters_fuse: bool,
     team: Arc<Team>,
 }
 
@@ -121,20 +122,39 @@ impl Worker {
             processes: Mutex::default(),
             lost: OnceLock::new(),
         });
-        Self { user, team }
+        Self {
+            user,
+            enters_fuse: false,
+            team,
+        }
     }
 
     /// Acts for another user in the same request.
     pub fn as_user(&self, user: FileUser) -> Self {
-        let team = Arc::clone(&self.team);
-        Self { user, team }
+        Self {
+            user,
+            enters_fuse: false,
+            team: Arc::clone(&self.team),
+        }
+    }
+
+    /// Acts for the same user, also inside his FUSE mounts. Their servers are his programs, so he decides what this worker finds:
+    /// its answers must serve only for what is done with his own rights.
+    pub fn entering_fuse(&self) -> Self {
+        Self {
+            enters_fuse: true,
+            ..self.clone()
+        }
     }
 
     /// This worker, or a new one if it is lost, to undo what it has done.
     pub fn renewed(&self) -> Self {
         match self.call((), |()| ()) {
             Ok(()) => self.clone(),
-            Err(_) => Self::under(self.team.terms, self.user.clone()),
+            Err(_) => Self {
+                enters_fuse: self.enters_fuse,
+                ..Self::under(self.team.terms, self.user.clone())
+            },
         }
     }
 
@@ -195,7 +215,8 @@ impl Worker {
     }
 
     fn process<'a>(&self, all: &'a mut Vec<Process>) -> io::Result<&'a Process> {
-        if let Some(index) = all.iter().position(|one| one.user == self.user) {
+        let is_it = |one: &Process| one.user == self.user && one.enters_fuse == self.enters_fuse;
+        if let Some(index) = all.iter().position(is_it) {
             return Ok(&all[index]);
         }
         if !IS_POSSIBLE.load(Relaxed) {
@@ -204,7 +225,11 @@ impl Worker {
         if all.len() == MAX_USERS {
             all.remove(0);
         }
-        all.push(Process::start(&self.user, self.team.terms)?);
+        all.push(Process::start(
+            &self.user,
+            self.enters_fuse,
+            self.team.terms,
+        )?);
         Ok(&all[all.len() - 1])
     }
 

@@ -345,7 +345,8 @@ impl Recording<'_> {
             let all = unum_api::mounts::own()?;
             let mentioned = mount_points::mentioned_on_fuse(&all, &summary.pids);
             let mut used = self.detail.paths_in_use();
-            used.extend(mentioned.iter().map(Vec::as_slice));
+            let open = summary.directories.keys();
+            used.extend(mentioned.iter().chain(open).map(Vec::as_slice));
             self.detail.mount_points = mount_points::in_use(&all, &used);
         }
         self.noting.view.worker.must_be_alive()?;

@@ -18,7 +18,7 @@ use super::connections::open_gate;
 use super::error::{Result, damaged, declined, shown};
 use super::files::aside::Aside;
 use super::files::cgroup;
-use super::files::mount_points::must_be_mounted;
+use super::files::mount_points::{must_be_mounted, own_fuse};
 use super::files::plan::Occasion;
 use super::files::rights::{self, Rights};
 use super::files::rules::settle;
@@ -332,6 +332,7 @@ impl Images {
             &image.detail.mount_points,
             &occasion,
         ))?;
+        view.fuse = own_fuse(&request)?;
         let rights = Rights {
             view: &view,
             summary: &summary,
@@ -346,8 +347,16 @@ impl Images {
                 self.appenders
                     .shared_logs(&view, &self.store, head, &image.detail, &occasion);
         }
-        let mut aside = Aside::new(&view);
-        notes.extend(view.trust(settle(&mut aside, image, &summary, &occasion, &mut changes))?);
+        let reaching = view.reaching(&image.detail.paths_in_use());
+        let mut aside = Aside::new(&reaching);
+        notes.extend(view.trust(settle(
+            &view,
+            &mut aside,
+            image,
+            &summary,
+            &occasion,
+            &mut changes,
+        ))?);
         if goes_back {
             self.appenders
                 .restarted(&view, head.pid, &summary, &occasion.shared_logs);
@@ -356,6 +365,9 @@ impl Images {
             aside.keep();
         }
         request.dirs.retain(|path| !changes.dead.contains(path));
+        // The admission looks for the other directories.
+        let on_fuse = request.dirs.extract_if(.., |path| view.is_on_fuse(path));
+        view.must_have(&Vec::from_iter(on_fuse))?;
         let state = &summary.first.state;
         (request.monotonic_ns, request.boottime_ns) = (
             state.monotonic_ns.cast_signed(),

@@ -13,6 +13,7 @@ use unum_api::failure::{Cause, Failure};
 use super::connections::open_gate;
 use super::error::{Error, Result, declined};
 use super::files::View;
+use super::files::mount_points::own_fuse;
 use super::files::note::{Noting, keep_mapped};
 use super::format::{Detail, FORMAT};
 use super::frozen::Frozen;
@@ -31,7 +32,7 @@ use crate::migration::plan::memory::Scratch;
 use crate::migration::same_file::Servers;
 use crate::migration::sessions::GuestMounts;
 use crate::migration::state::Selection;
-use crate::migration::{directories, shared_mounts, tree_user};
+use crate::migration::{shared_mounts, tree_user};
 use crate::module::failure;
 use crate::module::tape::{Storing, Tape};
 use crate::process::{proc, wrappers};
@@ -89,10 +90,10 @@ impl Images {
     pub(super) fn view_of(&self, request: &Prepare) -> Result<View> {
         let user = tree_user::of_request(request);
         let mounts = wait(self.here.incoming.mounts_of(request.session.clone(), &user))?;
-        Ok(View {
-            layout: GuestMounts::layout(mounts.as_ref()),
-            worker: Worker::new(user),
-        })
+        Ok(View::new(
+            Worker::new(user),
+            GuestMounts::layout(mounts.as_ref()),
+        ))
     }
 
     /// The head of an image that is made now.
@@ -235,10 +236,14 @@ impl Images {
         if what.in_unit {
             view.layout = GuestMounts::layout(Some(&GuestMounts::of_unit(pid)?));
         }
+        // Files on FUSE can be compared, but not saved and put back.
+        if order.ends() && !order.copies_files && !order.is_crossing {
+            view.fuse = own_fuse(&request)?;
+        }
         let needs = request.needs.clone().unwrap_or_default();
         // What no restart could do must fail while the program lives.
         crate::migration::cgroup_filters::must_have(own, order.head.uid, &needs.filters)?;
-        directories::must_exist(&view.worker, &view.layout, &request.dirs)?;
+        view.must_have(&request.dirs)?;
         let mut bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
         // An attempt to store does not give up for the size of deleted files: they may be left out, or compress well.
         if order.is_dry || order.is_crossing {

@@ -210,10 +210,10 @@ fn no_path_of_an_image_leads_into_another_process() {
         .arg("99")
         .spawn()
         .unwrap();
-    let view = super::files::View {
-        worker: crate::worker::Worker::new(crate::sys::FileUser::without_groups(65534)),
-        layout: Default::default(),
-    };
+    let view = super::files::View::new(
+        crate::worker::Worker::new(crate::sys::FileUser::without_groups(65534)),
+        Default::default(),
+    );
     let found = view.status(format!("/proc/{}/root/etc", other.id()).as_bytes());
     other.kill().and_then(|()| other.wait()).unwrap();
     assert!(found.unwrap_err().to_string().contains("symbolic link"));

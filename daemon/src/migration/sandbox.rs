@@ -186,7 +186,7 @@ fn is_left_over(m: &Mounted, own: &[Mounted], machine: &[Mounted]) -> bool {
 }
 
 /// What a user has mounted himself, like an sshfs, does not confine him: he may unmount it.
-fn is_of_user(m: &Mounted, uid: u32) -> bool {
+pub fn is_of_user(m: &Mounted, uid: u32) -> bool {
     m.fs_type.starts_with("fuse") && has(&m.options, &format!("user_id={uid}"))
 }
 

@@ -46,6 +46,7 @@ pub(super) struct Terms {
 #[derive(Debug)]
 pub(super) struct Process {
     pub user: FileUser,
+    pub enters_fuse: bool,
     pid: u32,
     handle: Arc<Watched>,
     socket: UnixStream,
@@ -97,7 +98,7 @@ fn enter_slice(pid: u32, uid: u32) -> io::Result<Option<PathBuf>> {
 }
 
 impl Process {
-    pub(super) fn start(user: &FileUser, terms: Terms) -> io::Result<Self> {
+    pub(super) fn start(user: &FileUser, enters_fuse: bool, terms: Terms) -> io::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_read_timeout(Some(LOOK_EVERY))?;
         socket.set_write_timeout(Some(LOOK_EVERY))?;
@@ -118,6 +119,7 @@ impl Process {
             .id();
         let mut process = Self {
             user: user.clone(),
+            enters_fuse,
             pid,
             handle: Arc::new(Watched::open(pid)?),
             socket,
@@ -134,7 +136,7 @@ impl Process {
             fs::write(format!("/proc/{pid}/oom_score_adj"), "1000")?;
             process.cgroup = enter_slice(pid, user.uid)?;
         }
-        let arguments = (user.clone(), terms.is_limited);
+        let arguments = (user.clone(), terms.is_limited, enters_fuse);
         process.call(serve::become_user, arguments, &mut |_, _| Err(damaged()))??;
         Ok(process)
     }

@@ -88,7 +88,9 @@ pub(super) fn release(number: u64) {
 }
 
 /// Takes the IDs of a user for good. Root keeps his capabilities, except to exceed quotas and to follow the links of others in `/proc`.
-pub(super) fn become_user((user, is_limited): (FileUser, bool)) -> io::Result<()> {
+pub(super) fn become_user(
+    (user, is_limited, enters_fuse): (FileUser, bool, bool),
+) -> io::Result<()> {
     // The kernel would leave such an ID as it is.
     if user.uid == u32::MAX || user.gid == u32::MAX {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -108,7 +110,8 @@ pub(super) fn become_user((user, is_limited): (FileUser, bool)) -> io::Result<()
     // A process with two group IDs gets into no FUSE mount of its user, whose server could lie or hang. And he cannot lower its
     // limits. The saved ID is never used.
     let unused = Gid::from_raw(NO_GROUP - u32::from(user.gid == NO_GROUP));
-    setresgid(gid, gid, if uid.is_root() { gid } else { unused })?;
+    let is_plain = uid.is_root() || enters_fuse;
+    setresgid(gid, gid, if is_plain { gid } else { unused })?;
     setresuid(uid, uid, uid)?;
     let kept = match uid.is_root() {
         true => {

@@ -320,16 +320,28 @@ on_fuse() {
     setsid -f socat TCP-LISTEN:7300,bind=127.0.0.1,reuseaddr,fork EXEC:/usr/lib/openssh/sftp-server </dev/null &>/dev/null
     mount_it() { user sshfs -o directport=7300 127.0.0.1:/var/tmp/reboot.files $far; }
     soon mount_it
-    start open "exec sleep infinity >>$far/open"
+    user mkdir $far/work
+    user tee $far/work/input <<<input
+    start open "exec >>$far/work/open 2>&1 3<$far/work/input; while sleep 1; do echo \$((n += 1)); done"
+    start inside "cd $far; while sleep 1; do echo x >>inside; done"
     start later "exec sh -c 'while sleep 1; do echo x >>\$0/later; done' $far"
-    soon test -s /var/tmp/reboot.files/later
-    refused "$(pid open) sleep (user 1000) stays: $far/open" ssictl drain --park
-    kill "$(pid open)"
+    ln -sf /var/tmp/reboot.files/work/open "$LOGS/open.log"
+    talks open
+    soon test -s /var/tmp/reboot.files/later -a -s /var/tmp/reboot.files/inside
+    refused "$far/work/" user ssictl checkpoint "$(pid open)"
+    refused 'sshfs (user 1000) stays' ssictl drain --park
     soon umount $far
-    refused "$far is not mounted" user ssictl resume "$(pid later)"
+    for name in open inside later; do refused "$far is not mounted" user ssictl resume "$(pid $name)"; done
     test -z "$(ls $far)"
+    echo other >/var/tmp/reboot.files/work/input
+    rm /var/tmp/reboot.files/inside
     mount_it
-    user ssictl resume "$(pid later)"
+    refused "$far/work/input has changed" user ssictl resume "$(pid open)"
+    user tee $far/work/input <<<input
+    for name in open inside later; do user ssictl resume "$(pid $name)"; done
+    talks open
+    awk '$1 != NR { exit 1 }' "$LOGS/open.log"
+    soon test -s /var/tmp/reboot.files/inside
     umount --lazy $far
     pkill -x socat
     end_all

@@ -192,11 +192,11 @@ start_hub() {
     systemctl enable --now jupyterhub
 }
 
-# A job works below a mount that no boot makes again.
+# A job works in a mount that no boot makes again.
 start_on_fuse() {
     as_user mkdir -p /home/user/far
     systemd-run -q --scope --slice=user-1000.slice runuser -u user -- sshfs n2:/tmp /home/user/far
-    start far "exec sh -c 'while sleep 1; do echo x >>\$0/out; done' /home/user/far"
+    start far 'cd /home/user/far; while sleep 1; do echo x; done >>out'
     soon as_user test -s /home/user/far/out
 }
 

@@ -2,12 +2,16 @@
 
 //! Keeps a stored program from starting in a bare mount point, where it would miss its files and write to another disk.
 
+use std::path::PathBuf;
+
 use super::View;
 use super::plan::Occasion;
 use crate::checkpoint::error::{Result, declined, shown};
 use crate::checkpoint::format::MountPoint;
+use crate::migration::{sandbox, tree_user};
 use crate::process::mounts::Mounted;
 use crate::process::proc;
+use crate::transport::messages::Prepare;
 
 /// A boot makes these anew, or they only stand for a mount.
 const WITHOUT_DATA: [&str; 3] = ["tmpfs", "ramfs", "autofs"];
@@ -33,6 +37,23 @@ pub(in crate::checkpoint) fn in_use(all: &[Mounted], used: &[&[u8]]) -> Vec<Moun
         }
     }
     points
+}
+
+/// The FUSE mounts that the user of a request has made, and in which no process with other rights works.
+pub(in crate::checkpoint) fn own_fuse(request: &Prepare) -> Result<Vec<PathBuf>> {
+    let uid = tree_user::of_request(request).uid;
+    let others = request.needs.iter().flat_map(|needs| &needs.others);
+    let theirs = others.flat_map(|all| &all.directories);
+    let is_own = |one: &&Mounted| {
+        let is_below = |path: &[u8]| proc::path(path).starts_with(one.place());
+        uid != 0 && sandbox::is_of_user(one, uid) && !theirs.clone().any(|dir| is_below(&dir.path))
+    };
+    let all = unum_api::mounts::own()?;
+    Ok(all
+        .iter()
+        .filter(is_own)
+        .map(|one| proc::path(&one.path))
+        .collect())
 }
 
 /// The paths on FUSE among the arguments of these processes. No boot mounts those again, and a job may open its files only later.

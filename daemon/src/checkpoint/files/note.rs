@@ -139,10 +139,10 @@ impl Noting<'_> {
             .filter(|one| (one.used >= Use::Extended) == in_place)
         {
             let (path, state, writes) = (&one.path, &one.state, one.used != Use::Read);
-            let looked = self
-                .view
+            let view = self.view.reaching(&[path]);
+            let looked = view
                 .may_open(path, state.flags)
-                .and_then(|()| self.view.look(path));
+                .and_then(|()| view.look(path));
             let (found, file) = match looked {
                 Ok(found) if found.0.ino == state.ino => found,
                 // The module insists on the very same file.
@@ -155,8 +155,9 @@ impl Noting<'_> {
                     ));
                 }
             };
-            let is_local =
-                self.is_crossing || !self.servers.has((major(found.dev), minor(found.dev)));
+            let is_served =
+                view.is_on_fuse(path) || self.servers.has((major(found.dev), minor(found.dev)));
+            let is_local = self.is_crossing || !is_served;
             let is_volatile =
                 is_local && is_temporary(path) && found.uid == self.view.worker.user.uid;
             let mut open = Open {
@@ -183,7 +184,8 @@ impl Noting<'_> {
                 ));
             }
             // A JVM keeps counters there for other programs.
-            open.goes_back = writes && (self.copies_files || is_counters(path));
+            open.goes_back =
+                writes && (self.copies_files || is_counters(path) && !view.is_on_fuse(path));
             let may_move = matches!(self.purpose, Purpose::Checkpoint | Purpose::Protected);
             let is_saved = open.goes_back
                 || is_volatile && !may_move

@@ -93,7 +93,9 @@ fn must_be_pinned(
         return false;
     }
     let is_users = || view.look(path).is_ok_and(|found| found.0.uid == uid);
-    view.may_open(path, file.state.flags).is_err()
+    view.reaching(&[path])
+        .may_open(path, file.state.flags)
+        .is_err()
         || summary.is_mixed()
             && !(opener.head.is_only(uid) || is_users() || is_roots_alone(view, path))
 }
@@ -226,6 +228,7 @@ pub(in crate::checkpoint) fn check(
             _ if !ordinary.contains_key(path) => !summary.openers.has_sandbox,
             0 => summary.uids.len() > 1 && !is_roots_alone(view, path),
             _ => view
+                .reaching(&[path])
                 .may_open(path, then.flags)
                 .is_err_and(|e| e.kind() == ErrorKind::PermissionDenied),
         };

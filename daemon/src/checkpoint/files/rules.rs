@@ -162,7 +162,9 @@ fn note_state(view: &View, file: &Open, at: &Occasion, changes: &mut Changes) ->
 }
 
 /// Makes the files right for a restart. None is replaced if one is refused. Returns what was done, for people.
+/// The view of `aside` may reach into FUSE, which `trusted` does not.
 pub(in crate::checkpoint) fn settle(
+    trusted: &View,
     aside: &mut Aside<'_>,
     image: &Reader<'_>,
     summary: &Summary,
@@ -184,7 +186,7 @@ pub(in crate::checkpoint) fn settle(
         .map(Vec::as_slice)
         .collect();
     let mut notes = put_missing(
-        view,
+        trusted,
         image,
         at.is_other_boot,
         &needed,

@@ -14,6 +14,7 @@ use rustix::io::Errno;
 use ssi::proto::file::flag;
 
 use crate::checkpoint::error::Result;
+use crate::migration::directories::must_exist;
 use crate::migration::layout::Layout;
 use crate::process::proc;
 use crate::sys::FileUser;
@@ -26,6 +27,8 @@ pub(super) const BEHIND_LINK: &str = "a directory above it is a symbolic link no
 pub(in crate::checkpoint) struct View {
     pub worker: Worker,
     pub layout: Layout,
+    /// The FUSE mounts of its user on which it may have files. Only [`View::reaching`] gets into them.
+    pub fuse: Vec<PathBuf>,
 }
 
 /// In a worker: opens a path. A stored path had no symbolic link, so none is followed.
@@ -62,12 +65,45 @@ pub(super) fn locate(layout: &Layout, path: &[u8]) -> io::Result<PathBuf> {
 }
 
 impl View {
+    pub(in crate::checkpoint) fn new(worker: Worker, layout: Layout) -> Self {
+        let fuse = Vec::new();
+        Self {
+            worker,
+            layout,
+            fuse,
+        }
+    }
+
+    pub(in crate::checkpoint) fn is_on_fuse(&self, path: &[u8]) -> bool {
+        self.fuse
+            .iter()
+            .any(|top| proc::path(path).starts_with(top))
+    }
+
+    /// A view that reaches these paths, even if one is on FUSE. See [`Worker::entering_fuse`] for what its answers are worth then.
+    pub(in crate::checkpoint) fn reaching(&self, paths: &[&[u8]]) -> Self {
+        let mut view = self.clone();
+        if paths.iter().any(|path| self.is_on_fuse(path)) {
+            view.worker = self.worker.entering_fuse();
+        }
+        view
+    }
+
+    /// Looks for the directories of a program.
+    pub(in crate::checkpoint) fn must_have(&self, directories: &[Vec<u8>]) -> Result<()> {
+        let (inside, outside): (Vec<_>, _) = directories
+            .iter()
+            .cloned()
+            .partition(|path| self.is_on_fuse(path));
+        if !inside.is_empty() {
+            must_exist(&self.worker.entering_fuse(), &self.layout, &inside)?;
+        }
+        Ok(must_exist(&self.worker, &self.layout, &outside)?)
+    }
+
     /// The same paths with the rights of another user.
     pub(super) fn as_user(&self, user: FileUser) -> Self {
-        Self {
-            worker: self.worker.as_user(user),
-            layout: self.layout.clone(),
-        }
+        Self::new(self.worker.as_user(user), self.layout.clone())
     }
 
     /// The same paths as root sees them.
@@ -86,7 +122,7 @@ impl View {
     pub(super) fn renewed(&self) -> Self {
         Self {
             worker: self.worker.renewed(),
-            layout: self.layout.clone(),
+            ..self.clone()
         }
     }
 
