@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-only
 """Reads the types, prototypes and symbols of a kernel from its boot image and its modules."""
 
+import os
 import re
 import struct
 import subprocess
@@ -10,6 +11,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 BTF_HEADER = struct.Struct("<4s5I")
+SOURCE = Path(os.environ.get("LINUX_SOURCE", "/usr/src/linux"))
+# By the ending of a module, the command that prints it.
+UNPACK = {".xz": ["xz", "-dc"], ".zst": ["zstd", "-dc"], ".gz": ["gzip", "-dc"], ".ko": ["cat"]}
 
 
 class Layout(NamedTuple):
@@ -106,13 +110,13 @@ def btf_of(elf: Path, scratch: Path) -> bytes:
 
 def read_image(image: Path, scratch: Path) -> Binary:
     elf, btf = scratch / "vmlinux", scratch / "vmlinux.btf"
-    elf.write_bytes(run("sh", "/usr/src/linux/scripts/extract-vmlinux", image))
+    elf.write_bytes(run("sh", SOURCE / "scripts/extract-vmlinux", image))
     btf.write_bytes(joined(btf_of(elf, scratch)))
     return Binary(btf, kallsyms(section(elf, ".rodata", scratch)))
 
 
 def read_module(packed: Path, base: Binary, scratch: Path) -> Binary:
     elf, btf = scratch / packed.stem, scratch / f"{packed.stem}.btf"
-    elf.write_bytes(run("xz", "-dc", packed))
+    elf.write_bytes(run(*UNPACK[packed.suffix], packed))
     btf.write_bytes(joined(base.btf.read_bytes(), btf_of(elf, scratch)))
     return Binary(btf, ["".join(line.split()[-2:]) for line in run("nm", elf).decode().splitlines()])

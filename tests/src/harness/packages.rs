@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 use std::{env, fs};
 
@@ -54,8 +55,12 @@ const RAISE: &str = "set -e
         rm -r next
     done";
 
-/// The releases of the first kernel and of the last one, which is the oldest.
+/// The releases of the first kernel and of the last one, which is the oldest. `UNUM_KERNEL` takes the place of both.
 pub(crate) fn releases() -> Result<[&'static str; 2]> {
+    static CHOSEN: LazyLock<String> = LazyLock::new(|| env::var("UNUM_KERNEL").unwrap_or_default());
+    if !CHOSEN.is_empty() {
+        return Ok([&CHOSEN; 2]);
+    }
     let mut all = include_str!("../../../vm/release").lines();
     let both = all.next().zip(all.next_back());
     Ok(both
