@@ -80,6 +80,8 @@ pub struct Plan {
     pub strict: bool,
     /// A process whose program stays; 0 if there is none.
     pub spare: u32,
+    /// Whether that process only waits for this dry run, so that a park examines the rest of its program.
+    pub spare_asks: bool,
     /// After this time, no other move begins.
     pub within: Option<Duration>,
     /// Whether that leaves out the time in which memory is transferred.
@@ -238,6 +240,7 @@ impl Drainer {
             end_unmovable: d.end_unmovable,
             park: d.park,
             spare: d.spare,
+            spare_asks: false,
             extend: d.extend,
             until_boot: d.until_boot,
             services: d.services,

@@ -86,6 +86,7 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
         extend: a.extend.then_some(true),
         progress: Some(true),
         spare: Some(std::process::id()),
+        asker: None,
         until_boot: a.until_boot.then_some(true),
         services: (!a.services.is_empty()).then(|| a.services.clone()),
     };
@@ -396,6 +397,7 @@ mod tests {
             to: Some(2),
             stopped_us: 52_007,
             why: None,
+            reason: None,
             memory_bytes: None,
             ended: None,
             parked: None,

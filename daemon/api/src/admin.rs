@@ -172,6 +172,9 @@ pub struct DrainParameters {
     /// A process whose program stays, such as the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spare: Option<u32>,
+    /// In a dry run, in place of `spare`: the process that waits for the answer. A park examines the rest of its program.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asker: Option<u32>,
     /// Whether the node takes programs again, and gets these back, when it has booted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_boot: Option<bool>,
@@ -289,6 +292,9 @@ pub struct DrainedProgram {
     /// Why it stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    /// The code of that, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// In a dry run: how much memory would move with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,

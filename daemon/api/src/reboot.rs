@@ -4,6 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The reason why a program is not parked that the boot starts again.
+pub const STARTS_ANEW: &str = "starts-anew";
+
 /// The time that a node has to come back, unless the caller names another one.
 pub const DEFAULT_TIMEOUT_S: u64 = 1800;
 /// The window with which `Reboot` removes the window.

@@ -7,6 +7,7 @@
 //! program a connection that was reset. Everything here blocks.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,7 @@ use crate::membership::local_state::Machine;
 use crate::module::gate;
 use crate::process::clients::Reached;
 use crate::process::object::{Object, Protocol};
+use crate::process::tcp::{self, CONNECTING};
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
 /// The format of the file.
@@ -59,6 +61,14 @@ impl Connection {
             peer: octets(self.peer),
             local_port: self.local.port(),
             peer_port: self.peer.port(),
+        }
+    }
+
+    fn object(&self) -> Object {
+        Object::Socket {
+            protocol: Protocol::Tcp,
+            own: Some(self.local.to_string()),
+            peer: Some(self.peer.to_string()),
         }
     }
 
@@ -148,16 +158,36 @@ pub fn shut_gate_at_boot(config: &Config) {
     super::units::sessions::skip_ids(&store);
 }
 
-/// Those of these connections that lead to a process of this machine which is not among the parked `peers`. A boot ends them.
+/// Those of these connections that lead to a process of this machine which is not among the parked `peers`. A boot ends them. One
+/// that is still being made has lost nothing, and tries again.
 pub(super) fn to_others(ends: &[ConnectionEnds], peers: &Reached) -> Vec<Object> {
-    let lost = |Connection { local, peer }| {
-        (peer.ip().is_loopback() && !peers.contains(&(local, peer))).then(|| Object::Socket {
-            protocol: Protocol::Tcp,
-            own: Some(local.to_string()),
-            peer: Some(peer.to_string()),
-        })
-    };
-    ends.iter().map(Connection::of).filter_map(lost).collect()
+    let mut lost = Vec::from_iter(ends.iter().map(Connection::of));
+    lost.retain(|one| one.peer.ip().is_loopback() && !peers.contains(&(one.local, one.peer)));
+    if !lost.is_empty() {
+        let connecting = tcp::all().into_iter().filter(|one| one.state == CONNECTING);
+        let connecting = Reached::from_iter(connecting.map(|one| (one.own, one.peer)));
+        lost.retain(|one| !connecting.contains(&(one.local, one.peer)));
+    }
+    lost.iter().map(Connection::object).collect()
+}
+
+/// The connections of parked programs whose other ends were among the `peers` of a park, but are in no image. Such a peer has
+/// ended meanwhile, or was not stored.
+pub(super) fn without_peer(store: &Store, peers: &Reached) -> Vec<(Arc<Head>, Object)> {
+    let mut held = Vec::new();
+    for head in store.heads().into_iter().filter(|_| !peers.is_empty()) {
+        let waiting = Waiting::read(store, &head.id).into_iter();
+        held.extend(
+            waiting
+                .flat_map(|all| all.connections)
+                .map(|one| (Arc::clone(&head), one)),
+        );
+    }
+    let reached = Reached::from_iter(held.iter().map(|(_, one)| (one.peer, one.local)));
+    let is_lost = |ends| peers.contains(&ends) && !reached.contains(&ends);
+    held.retain(|(_, one)| is_lost((one.local, one.peer)));
+    let named = held.into_iter().map(|(head, one)| (head, one.object()));
+    named.collect()
 }
 
 /// Has the connections of a frozen program wait for its resume. Any local user can connect to it, so the local ones are left out if

@@ -26,6 +26,8 @@ pub(super) struct Order {
     pub programs: Vec<u32>,
     /// In a park: the local connections whose other ends are parked, too.
     pub peers: Arc<Reached>,
+    /// The process that waits for this dry run, and whose connection so is no loss; 0 if there is none.
+    pub asker: u32,
     /// Has the purpose, and the ID if there is one already.
     pub head: Head,
 }
@@ -42,6 +44,7 @@ impl Order {
             units: Arc::default(),
             programs: Vec::new(),
             peers: Arc::default(),
+            asker: 0,
             head: Head {
                 purpose: purpose.into(),
                 ..Head::default()

@@ -33,6 +33,7 @@ use super::{Images, connections};
 use crate::base::features::{self, Feature};
 use crate::migration::carry::counters::is_counters;
 use crate::migration::plan::{Fate, Plan};
+use crate::migration::sandbox::is_of_user;
 use crate::module::tape::Tape;
 use crate::process::stat::Stat;
 use crate::transport::messages::checkpoint::{Head, Purpose};
@@ -77,7 +78,8 @@ impl Recording<'_> {
                 other => drop(outcome(other)?),
             }
         }
-        let summary = Summary::of_user(&records, self.head.uid)?;
+        let mut summary = Summary::of_user(&records, self.head.uid)?;
+        summary.overlook_sockets_of(self.order.asker);
         if let Some(unit) = confinement::unit_of(&self.order.units, self.head.pid) {
             confinement::must_fit(unit, &summary.pids)?;
         }
@@ -103,6 +105,7 @@ impl Recording<'_> {
             self.plan
                 .about("temporary_files")
                 .tell(Fate::Lost, "a temporary file", notes);
+            self.note_mount_points(&summary)?;
             self.head.notes = self.plan.sentences(Fate::Kept);
             return Ok((self.head, summary.pids));
         }
@@ -337,17 +340,38 @@ impl Recording<'_> {
         Ok(())
     }
 
+    /// Notes the mounts without which the program does not start. A park names those that its user has to make again.
+    fn note_mount_points(&mut self, summary: &Summary) -> Result<()> {
+        let all = unum_api::mounts::own()?;
+        let mentioned = mount_points::mentioned_on_fuse(&all, &summary.pids);
+        let mut used = self.detail.paths_in_use();
+        let open = summary.directories.keys();
+        used.extend(mentioned.iter().chain(open).map(Vec::as_slice));
+        self.detail.mount_points = mount_points::in_use(&all, &used);
+        let is_used = |path: &[u8]| self.detail.mount_points.iter().any(|one| one.path == path);
+        let uid = self.head.uid;
+        let own = all
+            .iter()
+            .filter(|one| uid != 0 && is_of_user(one, uid) && is_used(&one.path));
+        let notes = own.filter(|_| self.plan.intent.returns).map(|one| {
+            format!(
+                "after a boot it waits until its user mounts {} again",
+                shown(&one.path)
+            )
+        });
+        let notes = Vec::from_iter(notes);
+        self.plan
+            .about("shared_files")
+            .tell(Fate::Changed, "a mount", notes);
+        Ok(())
+    }
+
     fn finish(mut self, summary: &Summary, records: &[u8]) -> Result<Head> {
         // An edge node that goes to sleep has only seconds, and the files of its programs go along.
         if !self.order.is_crossing {
             self.sync_files()?;
             self.detail.common = super::files::common::note(self.noting.view, &self.detail);
-            let all = unum_api::mounts::own()?;
-            let mentioned = mount_points::mentioned_on_fuse(&all, &summary.pids);
-            let mut used = self.detail.paths_in_use();
-            let open = summary.directories.keys();
-            used.extend(mentioned.iter().chain(open).map(Vec::as_slice));
-            self.detail.mount_points = mount_points::in_use(&all, &used);
+            self.note_mount_points(summary)?;
         }
         self.noting.view.worker.must_be_alive()?;
         let mut head = std::mem::take(&mut self.head);

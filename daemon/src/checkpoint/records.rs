@@ -67,6 +67,8 @@ pub(super) struct Summary {
     terminals: BTreeSet<u64>,
     /// The processes that watch their standard streams with epoll, which takes no regular file.
     polling: BTreeSet<u32>,
+    /// The processes that lose sockets.
+    disconnected: BTreeSet<u32>,
     losses: BTreeSet<String>,
 }
 
@@ -300,9 +302,7 @@ impl Summary {
                 _ if outputs.contains(&k) && self.is_redirected(pid, file) => {
                     self.loses_output = true
                 }
-                Some(FileKind::Socket) => self
-                    .losses
-                    .extend(["its connections to other programs".to_owned()]),
+                Some(FileKind::Socket) => drop(self.disconnected.insert(pid)),
                 Some(FileKind::Fifo) => self
                     .losses
                     .extend(["its pipes to other programs".to_owned()]),
@@ -319,9 +319,17 @@ impl Summary {
         format!("unum-{}.out", self.first.pid)
     }
 
+    /// Does not count the sockets of this process as lost.
+    pub(super) fn overlook_sockets_of(&mut self, pid: u32) {
+        self.disconnected.remove(&pid);
+    }
+
     /// Adds the open files that the image lacks to its plan.
     pub(super) fn plan(&self, plan: &mut Plan) {
         plan.about("descriptors");
+        if !self.disconnected.is_empty() {
+            plan.leave_open("its connections to other programs".into());
+        }
         for what in &self.losses {
             plan.leave_open(what.as_str().into());
         }

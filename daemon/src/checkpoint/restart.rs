@@ -51,9 +51,12 @@ pub(super) fn is_keeper(pid: u32) -> bool {
     proc::comm(pid) == "ssi-keeper" && proc::belongs_to(pid, 0)
 }
 
+/// The trouble of an image whose program was about to run, until it is known that it does.
+pub(super) const MAY_HAVE_RUN: &str = "it may have run since: `ssictl restart` goes back to it";
+
 pub(super) fn mark_used(head: &mut Head) {
     head.set_purpose(Purpose::Checkpoint);
-    "it may have run since: `ssictl restart` goes back to it".clone_into(&mut head.trouble);
+    MAY_HAVE_RUN.clone_into(&mut head.trouble);
 }
 
 /// Marks a restart that is under way.

@@ -20,9 +20,7 @@ use crate::base::quota::Quota;
 use crate::checkpoint::Images;
 use crate::migration::route::Route;
 use crate::placement::About;
-use crate::placement::reports::{
-    ToCaller, collecting, describe, send_all, stays, stays_in_unit, warns,
-};
+use crate::placement::reports::{ToCaller, collecting, describe, send_all, stays, stays_in_unit};
 use crate::process::idle_login::is_idle;
 use crate::process::object::Object;
 use crate::process::programs::{Here, Program};
@@ -161,19 +159,15 @@ pub(crate) async fn of_park(
                 None => find_among(roster.programs.clone(), about.pid, || None),
             };
             roster.leave_logins();
+            roster.asker = asker.unwrap_or(0);
             (Arc::new(roster), found)
         };
         let (roster, found) = blocking(look).await?;
         let Some(Subject { program, of_user }) = permitted(found, about, &to).await? else {
             return Ok(());
         };
-        let root = program.pid;
-        let convoy = images.parked_with(root, of_user).await?;
+        let convoy = images.parked_with(program.pid, of_user).await?;
         images.park(about.user, (roster, convoy), true, &to).await?;
-        if asker.is_some_and(|asker| proc::ancestors(asker).contains(&root)) {
-            let text = "this command runs in that program, so its own connection counts as a loss";
-            send_all(&to, [warns(text.to_owned())]).await;
-        }
         warn_of_next_kernel(&to).await
     })
     .await

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use unum_api::admin::NOT_SAFE;
 use unum_api::failure::Failure;
 
+use super::leftovers::only_callers;
 use super::local_directories::LocalWork;
 use super::moves_of_drain::{Deadline, Moves};
 use super::unmovable::Destination;
@@ -32,7 +33,7 @@ use crate::process::object::{Object, Protocol};
 use crate::process::programs::Program;
 use crate::this_node::blocking;
 use crate::this_node::processes::Roles;
-use crate::transport::messages::Progress;
+use crate::transport::messages::{Drained, Progress};
 
 /// How long a park for a reboot looks for unmovable processes, and ends them.
 const SEARCH_IN: Duration = Duration::from_mins(2);
@@ -68,11 +69,11 @@ pub(super) async fn park_here(
     plan: &Plan,
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    let (spare, this) = (plan.spare, Arc::clone(images));
+    let (copy, this) = (plan.clone(), Arc::clone(images));
     let (roster, (programs, staying)) = blocking(inherited(move || {
         let roster = this.roster(roles.here(Vec::new()), None);
         let all = (roster.programs.clone(), roster.staying.clone());
-        (roster, without_callers(all, spare, true))
+        (roster, to_park(all, &copy, true))
     }))
     .await?;
     send_all(
@@ -84,6 +85,20 @@ pub(super) async fn park_here(
         warn_of_next_kernel(to).await?;
     }
     park(images, plan, Arc::new(roster), programs, to).await
+}
+
+/// Like [`without_callers`], but a process that only waits for a dry run spares nothing but itself. Blocks.
+fn to_park(
+    (mut programs, staying): (Vec<Program>, Vec<Drained>),
+    plan: &Plan,
+    without_idle: bool,
+) -> (Vec<Program>, Vec<Drained>) {
+    if !plan.spare_asks {
+        return without_callers((programs, staying), plan.spare, without_idle);
+    }
+    let callers = only_callers(plan.spare);
+    programs.retain(|program| !callers.contains(&program.pid));
+    without_callers((programs, staying), 0, without_idle)
 }
 
 /// Warns if parked programs would not resume after a reboot.
@@ -142,10 +157,13 @@ async fn settle_unmovable(
 async fn park(
     images: &Arc<Images>,
     plan: &Plan,
-    roster: Arc<Roster>,
+    mut roster: Arc<Roster>,
     mut programs: Vec<Program>,
     to: &ToCaller,
 ) -> Result<(), Failure> {
+    if plan.spare_asks {
+        Arc::make_mut(&mut roster).asker = plan.spare;
+    }
     let run_hooks = async |how: fn(&[u32]) -> Vec<(u32, String)>, roots: Vec<u32>| {
         let failures = blocking(inherited(move || how(&roots)))
             .await
@@ -338,9 +356,9 @@ impl Drainer {
             if !plan.may_park() {
                 Arc::make_mut(&mut roster).leave_logins();
             }
-            let (all, spare) = (roster.programs.clone(), plan.spare);
+            let (all, copy) = (roster.programs.clone(), plan.clone());
             let (mut programs, _) =
-                blocking(move || without_callers((all, Vec::new()), spare, false)).await?;
+                blocking(move || to_park((all, Vec::new()), &copy, false)).await?;
             let pids: BTreeSet<_> = staying.iter().map(|p| p.pid).collect();
             // A drain does not report a service of the machine that it leaves alone.
             programs.retain(|program| {

@@ -20,6 +20,8 @@ const DYNAMIC: std::ops::RangeInclusive<u32> = 61_184..=65_519;
 const OF_USERS: &str = "/user.slice/";
 /// Where systemd has the services of the machine, some of which run as ordinary users.
 const OF_SYSTEM: &str = "/system.slice/";
+/// Where systemd has the files of those that `systemd-run` has made.
+const TRANSIENT: &str = "/run/systemd/transient";
 /// Those of them that run jobs of users, guests, or the logins of a machine without pam_systemd.
 const WITH_PROGRAMS: [&str; 4] = ["ssh.service", "cron.service", "atd.service", "ssid.service"];
 /// The processes of a login, which mean nothing on another machine. Root runs them, or one that root runs has started them.
@@ -158,7 +160,7 @@ impl Here {
     /// An account is that of a daemon, whatever its UID, if an installed service runs as it and it cannot log in. People who use only
     /// a browser may have no shell either, but their programs are children of a server, or transient units. Blocks.
     pub fn in_other_units(&self) -> Vec<(Program, String)> {
-        let transient = Path::new("/run/systemd/transient");
+        let transient = Path::new(TRANSIENT);
         let mut of_services = BTreeSet::new();
         for (program, _) in self.in_units_except(&BTreeSet::new()) {
             let is_main = self
@@ -203,6 +205,26 @@ impl Here {
             )
         };
         tops.map(program).collect()
+    }
+
+    /// The jobs that root or a system account has given to cron, atd or `systemd-run`, except for those of Unum. Blocks.
+    pub fn jobs_of_system(&self) -> Vec<Program> {
+        let job = |(pid, seen): (&u32, &Seen)| {
+            let service = Service::of_cgroup(&seen.cgroup).filter(|one| one.user.is_none())?;
+            let (unit, parent) = (service.unit(), self.all.get(&seen.parent)?);
+            let is_first = match unit.strip_suffix(".service")? {
+                name @ ("cron" | "atd") => parent.comm == name && seen.comm != name,
+                name if name.starts_with("unum-") || name.starts_with("ssi") => false,
+                _ => seen.parent == 1 && Path::new(TRANSIENT).join(unit).exists(),
+            };
+            (is_first && !is_person(seen.uid) && !self.is_program(*pid)).then(|| Program {
+                pid: *pid,
+                uid: seen.uid,
+                comm: seen.comm.clone(),
+                service: Some(service),
+            })
+        };
+        self.all.iter().filter_map(job).collect()
     }
 
     /// The drained services that have processes here.

@@ -71,10 +71,12 @@ impl Caller {
         p: DrainParameters,
         client: &mut C,
     ) -> Last<DrainReply, C> {
+        let asker = p.asker.filter(|_| p.dry_run == Some(true));
         let plan = Plan {
             dry_run: p.dry_run.unwrap_or(false),
             strict: p.strict.unwrap_or(false),
-            spare: p.spare.unwrap_or(0),
+            spare: asker.or(p.spare).unwrap_or(0),
+            spare_asks: asker.is_some(),
             until_boot: p.until_boot.unwrap_or(false),
             within: p.seconds.map(|s| Duration::from_secs(s.into())),
             services: p.services.unwrap_or_default(),
@@ -209,6 +211,7 @@ fn from_message(p: Drained) -> DrainedProgram {
         parked: p.is_parked.then_some(true),
         stopped_us: p.stopped_us,
         why: (!p.why.is_empty()).then_some(p.why),
+        reason: (!p.reason.is_empty()).then_some(p.reason),
         note: (!p.note.is_empty()).then_some(p.note),
         memory_bytes: (p.memory_bytes != 0).then_some(p.memory_bytes),
     }

@@ -21,6 +21,8 @@ pub(super) fn tests() -> Vec<Test> {
         single("reboot-connections", "both_directions"),
         single("reboot-once", "only_once"),
         single("reboot-unfit", "unfit_jobs"),
+        single("reboot-peers", "unfinished_peers"),
+        single("reboot-asked", "asked_in_tmux"),
         single("reboot-fuse", "on_fuse"),
         Test::new("reboot-together", together).on(Leg::Single),
         Test::new("reboot-loopback", loopback).on(Leg::Single),

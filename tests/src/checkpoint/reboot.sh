@@ -145,6 +145,46 @@ check_local() {
     end_all
 }
 
+# A client is parked while it connects, and another one cannot be parked.
+unfinished_peers() {
+    add_bob
+    start server "exec python3 $TALK busy 7101" 1700
+    soon says server listens
+    start early "exec python3 $TALK 127.0.0.1 7101"
+    soon bash -c 'ss -Ht state syn-sent | grep -q :7101'
+    park
+    ssictl resume --parked
+    kill -USR1 "$(pid server)"
+    talks early
+    mknod -m 622 /dev/nvidia9 c 1 11
+    trap 'rm /dev/nvidia9' EXIT
+    start unfit "exec python3 $TALK 127.0.0.1 7101 3>/dev/nvidia9"
+    talks unfit
+    ssictl drain --park 2>&1 | tee /dev/stderr | grep -c "^warning: $(pid server) .* loses .*127.0.0.1" | grep -x 1
+    end_all
+}
+
+# The dry run of a reboot includes the tmux in which it is typed.
+asked_in_tmux() {
+    mknod -m 622 /dev/nvidia9 c 1 11
+    trap 'rm /dev/nvidia9; gpasswd -d user ssi' EXIT
+    groupadd -f --system ssi
+    usermod -aG ssi user
+    local tmux=(runuser -u user -- tmux -L asks)
+    asks() {
+        rm -f $LOGS/done
+        "${tmux[@]}" neww "ssictl reboot --dry-run >$LOGS/said.log 2>&1; touch $LOGS/done"
+        soon test -e $LOGS/done
+        tee /dev/stderr <$LOGS/said.log
+    }
+    "${tmux[@]}" new -d 'exec sleep 5001'
+    asks | grep -x 'user: 1 parked'
+    lacks 'warning:|would end' grep -A 9 ^user: $LOGS/said.log
+    "${tmux[@]}" neww 'exec sleep 5002 3>/dev/nvidia9'
+    asks | grep 'would end: .* sleep'
+    end_all
+}
+
 is_reset() { soon says "$1" 'ECONNRESET|EPIPE' && kill -0 "$(pid "$1")"; }
 
 only_once() {
@@ -329,6 +369,7 @@ on_fuse() {
     talks open
     soon test -s /var/tmp/reboot.files/later -a -s /var/tmp/reboot.files/inside
     refused "$far/work/" user ssictl checkpoint "$(pid open)"
+    ssictl drain --park --dry-run 2>&1 | grep -c "waits until its user mounts $far again" | grep -x 3
     refused 'sshfs (user 1000) stays' ssictl drain --park
     soon umount $far
     for name in open inside later; do refused "$far is not mounted" user ssictl resume "$(pid $name)"; done

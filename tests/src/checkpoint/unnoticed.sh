@@ -105,6 +105,9 @@ start_units() {
 @reboot flock -n $LOGS/boot.lock sh $LOGS/boot.sh
 * * * * * flock -n $LOGS/cron.lock sh $LOGS/cron.sh"
     talks user system at cron
+    systemd-run --unit of-root sleep 5007
+    ssictl reboot --dry-run | tee "$LOGS/said" >&2
+    grep '^note: .* sleep in of-root.service would end' "$LOGS/said"
     for name in user system at cron; do cat "/proc/$(pid $name)/cgroup"; done >"$LOGS/cgroups"
 }
 

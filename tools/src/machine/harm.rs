@@ -8,10 +8,10 @@ use std::path::Path;
 use clap::ValueEnum;
 use unum_api::admin::{DrainParameters, DrainReply};
 use unum_api::check::Kernel;
-use unum_api::reboot::{BootFate, BootItem};
+use unum_api::reboot::{BootFate, BootItem, STARTS_ANEW};
 
 use crate::fail::{Fail, printable};
-use crate::{outside, progress};
+use crate::progress;
 
 /// The harm that an administrator accepts. The second includes the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -40,6 +40,7 @@ impl Harm {
             until_boot: Some(true),
             end_unmovable: Some(may_end),
             spare: Some(std::process::id()),
+            asker: is_dry.then(std::process::id),
             ..DrainParameters::default()
         };
         progress::call(socket, "Drain", &parameters, |reply| self.note(reply))
@@ -55,13 +56,15 @@ impl Harm {
             fate: reply.ends.map_or(BootFate::Warning, |_| BootFate::Lost),
             text,
         }));
-        // The program in which this command runs is examined later, by the unit.
-        let Some(program) = reply.program.filter(|p| !outside::is_ancestor(p.pid)) else {
+        let Some(program) = reply.program else {
             return;
         };
         let (fate, text) = match (program.to, program.why) {
             (None, why) => (
-                BootFate::Lost,
+                match program.reason.as_deref() {
+                    Some(STARTS_ANEW) => BootFate::Warning,
+                    _ => BootFate::Lost,
+                },
                 format!("{}: {}", program.comm, why.unwrap_or_default()),
             ),
             _ if program.parked == Some(true) => (BootFate::Resumed, program.comm),

@@ -478,6 +478,7 @@ impl Park {
             let mut order = Order::new(roots, self.caller, Purpose::Parked);
             (order.units, order.programs) = (Arc::clone(&self.units), programs);
             (order.peers, order.is_dry) = (Arc::clone(&self.peers), self.is_dry);
+            order.asker = self.roster.asker;
             // A dry run writes copies of files. That of a user stays within his quota, and out of the room for parking.
             let most = if share < self.room { share } else { u64::MAX };
             order.share = self.caller.is_admin.then_some(most);

@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use unum_api::failure::{Failure, bounded};
-use unum_api::reboot::{BootFate, BootItem, LastBootReply};
+use unum_api::reboot::{BootFate, BootItem, LastBootReply, STARTS_ANEW};
 
 use crate::base::clock::now_ms;
 use crate::base::user::User;
+use crate::checkpoint::restart::MAY_HAVE_RUN;
 use crate::checkpoint::{Images, lock};
 use crate::placement::reports::ToCaller;
 use crate::process::proc;
@@ -75,6 +76,10 @@ fn item_of(report: &Progress) -> Option<BootItem> {
         });
     };
     let (fate, text) = match program.to {
+        0 if program.reason == STARTS_ANEW => (
+            BootFate::Warning,
+            format!("{}: {}", program.comm, program.why),
+        ),
         0 => (BootFate::Lost, format!("{}: {}", program.comm, program.why)),
         _ if program.is_parked => (BootFate::Resumed, program.comm.clone()),
         _ => (BootFate::Moved, program.comm.clone()),
@@ -90,6 +95,7 @@ fn item_of(report: &Progress) -> Option<BootItem> {
 fn waiting(head: &Head) -> BootItem {
     let text = match head.trouble.as_str() {
         "" => format!("{}: it is being resumed", head.comm),
+        MAY_HAVE_RUN => format!("{}: its resume was cut off, and {MAY_HAVE_RUN}", head.comm),
         why => format!("{}: {why}; then run `ssictl resume {}`", head.comm, head.id),
     };
     BootItem {
@@ -126,10 +132,18 @@ impl Images {
         work: impl FnOnce(ToCaller) -> F,
     ) -> Result<(), Failure> {
         let (sender, mut reports): (ToCaller, _) = mpsc::channel(1);
+        let save = |items| {
+            let this = Arc::clone(self);
+            async { drop(blocking(move || this.note_before_reboot(items)).await) }
+        };
         let pass_on = async {
             let mut items = Vec::new();
             while let Some(report) = reports.recv().await {
                 items.extend(report.as_ref().ok().and_then(item_of));
+                // The next daemon could not tell that this one has ended a process.
+                if report.as_ref().is_ok_and(|r| r.ends.is_some()) {
+                    save(items.clone()).await;
+                }
                 let is_transfer = report.as_ref().is_ok_and(|r| r.transfer.is_some());
                 match is_transfer {
                     true => drop(to.try_send(report)),
@@ -139,8 +153,7 @@ impl Images {
             items
         };
         let (done, items) = tokio::join!(work(sender), pass_on);
-        let this = Arc::clone(self);
-        drop(blocking(move || this.note_before_reboot(items)).await);
+        save(items).await;
         done
     }
 
@@ -206,7 +219,19 @@ impl Images {
             .filter(|report| report.boot != self.boot)
             .unwrap_or_default();
         let may_see = |uid| uid == Some(user.uid) || user.is_admin && !only_news;
-        let mut parked = self.parked();
+        let resumed = report
+            .items
+            .iter()
+            .filter(|item| item.fate == BootFate::Resumed);
+        let resumed = BTreeSet::from_iter(resumed.filter_map(|item| item.pid));
+        let is_cut_off = |head: &Head| {
+            head.trouble == MAY_HAVE_RUN
+                && head.boot == report.boot
+                && head.ids.iter().any(|pid| resumed.contains(pid))
+                && !proc::is_alive(head.pid)
+        };
+        let mut parked = self.store.heads();
+        parked.retain(|head| head.purpose() == Purpose::Parked || is_cut_off(head));
         parked.retain(|head| head.boot != self.boot && may_see(Some(head.uid)));
         let waits = |pid| {
             parked

@@ -7,10 +7,13 @@ mod services;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::services::{Fate, STARTED_ANEW, is_among, is_hosted};
+use unum_api::failure::Failure;
+use unum_api::reboot::STARTS_ANEW;
+
+use self::services::{Fate, is_among, is_hosted};
 use crate::checkpoint::units::{Role, Unit, confinement};
 use crate::checkpoint::{Images, hooks};
-use crate::placement::reports::{notes, stays, warns_user};
+use crate::placement::reports::{notes, stays, stays_for, warns_user};
 use crate::process::clients::Reached;
 use crate::process::idle_login::is_idle;
 use crate::process::programs::{Here, Program};
@@ -33,6 +36,10 @@ pub(crate) struct Roster {
     units: Vec<Unit>,
     /// The local connections that lead to the services of the machine which are kept as a whole.
     pub(crate) served: Reached,
+    /// The jobs of root and of system accounts, which no park stores.
+    of_system: Vec<Program>,
+    /// The process that waits for a dry run; 0 if there is none.
+    pub(crate) asker: u32,
     /// What is to be said if the program with this PID is parked.
     pub(super) remarks: BTreeMap<u32, Progress>,
 }
@@ -123,13 +130,19 @@ impl Roster {
     fn add(&mut self, program: Program, fate: Option<&Fate>) {
         let Program { pid, uid, .. } = program;
         let is_of_cron = || proc::cgroup(pid) == "/system.slice/cron.service";
+        let starts_anew = match fate {
+            None => program.service.is_none() && is_of_cron() && cron::starts_at_boot(pid, uid),
+            Some(fate) => matches!(fate, Fate::StartsAnew),
+        };
+        if starts_anew {
+            let why = Failure::declined(STARTS_ANEW, "systemd or cron starts it anew");
+            return self.staying.push(stays_for(program, &why));
+        }
         let why = match fate {
             // If it stood still, the programs that work on the mount would hang, and could not be stored.
             _ if serves_sshfs(&program) => Some("it serves a mount of sshfs".to_owned()),
             None if program.service.is_some() => Some(UNKNOWN.to_owned()),
-            None => {
-                (is_of_cron() && cron::starts_at_boot(pid, uid)).then(|| STARTED_ANEW.to_owned())
-            }
+            None | Some(Fate::StartsAnew) => None,
             Some(Fate::Ends(why)) => Some(why.clone()),
             Some(Fate::Apart(_, why)) => {
                 let comm = program.comm.escape_debug();
@@ -190,7 +203,10 @@ impl Images {
         };
         here.name(fates.iter().filter(is_whole).map(|one| one.0.clone()));
 
-        let mut roster = Roster::default();
+        let mut roster = Roster {
+            of_system: here.jobs_of_system(),
+            ..Roster::default()
+        };
         for program in programs(&here) {
             let fate = program
                 .service
@@ -208,7 +224,7 @@ impl Images {
                 .units
                 .extend(fates.into_values().filter_map(|fate| match fate {
                     Fate::Kept(unit) | Fate::Apart(unit, _) => Some(*unit),
-                    Fate::Ends(_) => None,
+                    Fate::Ends(_) | Fate::StartsAnew => None,
                 }));
             roster
                 .wrappers
@@ -261,6 +277,14 @@ impl Images {
             missing
                 .map(|name| format!("`keep_services` names {name:?}, of which nothing is parked")),
         );
+        let of_system = roster.of_system.iter().filter_map(|job| {
+            let (comm, unit) = (job.comm.escape_debug(), job.service.as_ref()?.unit());
+            Some(format!(
+                "{} {comm} in {unit} would end: only the jobs of people are kept",
+                job.pid
+            ))
+        });
+        let all = all.chain(of_system);
         all.chain((!hooks::all().is_empty()).then(|| of_hooks.to_owned()))
             .map(notes)
             .collect()

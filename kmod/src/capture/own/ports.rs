@@ -122,7 +122,7 @@ impl Candidates<'_> {
     /// Whether this is a connection to another program of this machine that goes along. That one may be parked already.
     fn keeps_local(&self, ends: &Ends, stage: Stage) -> bool {
         self.together.target.is_same_machine
-            && matches!(stage, Stage::Connected | Stage::Ending)
+            && matches!(stage, Stage::Connecting | Stage::Connected | Stage::Ending)
             && ends.are_loopback()
             && (!self.is_inside(ends, stage) || gate::holds(&ends.reversed()))
     }

@@ -10,7 +10,8 @@ use crate::base::priority::like_caller;
 use crate::checkpoint::error::Result;
 use crate::checkpoint::take::Taken;
 use crate::checkpoint::units::leave;
-use crate::checkpoint::{Images, lock};
+use crate::checkpoint::{Images, connections, lock};
+use crate::placement::reports::{send_all, warns_user};
 use crate::process::proc;
 
 /// How often the images are checked, and stored again, before the programs end.
@@ -76,7 +77,17 @@ impl Park {
             drop(self.step(kill).await);
         }
         retried.extend(self.finish_all(last).await);
+        self.warn_of_lost_peers().await;
         retried
+    }
+
+    async fn warn_of_lost_peers(&self) {
+        let peers = Arc::clone(&self.peers);
+        let find = move |images: &Images| Ok(connections::without_peer(&images.store, &peers));
+        for (head, lost) in self.step(find).await.unwrap_or_default() {
+            let text = format!("{} {}: it loses {lost}", head.pid, head.comm.escape_debug());
+            send_all(&self.to, [warns_user(head.uid, text)]).await;
+        }
     }
 
     /// Does a last step for all programs that stand still. Those for which it fails are stored again, and their UIDs are returned.

@@ -14,7 +14,6 @@ use crate::process::stat::Stat;
 use crate::process::unit_file::{Properties, UnitFile};
 use crate::process::{clocks, job, proc};
 
-pub(super) const STARTED_ANEW: &str = "systemd or cron starts it anew";
 /// The most services of one user that return into their units.
 const MAX_OF_USER: usize = 64;
 /// The values that further properties must have: a new start may get another UID, has no watchdog, and would get more time.
@@ -31,6 +30,8 @@ pub(super) enum Fate {
     Apart(Box<Unit>, String),
     /// It ends with the machine, as this says.
     Ends(String),
+    /// It ends with the machine, and the boot starts it.
+    StartsAnew,
 }
 
 /// Whether these names from `ssid.toml` have that of a service of the machine, or of its template.
@@ -110,8 +111,10 @@ fn fate_of(file: &UnitFile, shown: &Properties, settings: &Settings, programs: &
         Fate::Kept(Box::new(Unit::new(service, Role::Spawner)))
     } else if is_among(&settings.keep_services, service) || has_own && !starts_at_boot {
         as_whole(file, shown, starts_at_boot)
+    } else if service.user.is_some() && shown.get("TriggeredBy").contains(".timer") {
+        Fate::Ends("its timer starts it anew only when that is due".to_owned())
     } else if service.user.is_some() {
-        Fate::Ends(STARTED_ANEW.to_owned())
+        Fate::StartsAnew
     } else {
         Fate::Kept(Box::new(Unit::new(service, Role::Host)))
     };
