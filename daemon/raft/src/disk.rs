@@ -47,7 +47,7 @@ pub enum Error {
     },
     /// The content of the file is not what was written.
     #[error(
-        "{path} is damaged at byte {at}: {why}; this node cannot go on, and must not without that file: see \"A node does not start\" in cluster.md"
+        "{path} is damaged at byte {at}: {why}; this node cannot go on, and must not without that file: see \"A node does not start\" in repair.md"
     )]
     Damaged {
         /// The file.
@@ -67,7 +67,7 @@ pub enum Error {
     },
     /// A file is missing that must exist.
     #[error(
-        "{path} is missing; this node cannot go on, and must not without that file: see \"A node does not start\" in cluster.md"
+        "{path} is missing; this node cannot go on, and must not without that file: see \"A node does not start\" in repair.md"
     )]
     Missing {
         /// The file.

@@ -74,7 +74,7 @@ impl Followers {
                     %node,
                     "it has lost entries that it had stored: its disk or its virtual machine was set back to an older \
                      state. It gets them again, but what only it and nodes that failed since then had stored is lost: \
-                     see \"Back up\" in cluster.md"
+                     see \"Back up\" in backup.md"
                 );
                 follower.stored = None;
             }

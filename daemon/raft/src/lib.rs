@@ -195,7 +195,7 @@ pub enum Error {
     Disk(#[source] disk::Error),
     /// The log and the snapshot of a node do not fit together: entries are missing between them.
     #[error(
-        "{path} has no entries before {purged}, and no snapshot has them; this node cannot go on: see \"A node does not start\" in cluster.md"
+        "{path} has no entries before {purged}, and no snapshot has them; this node cannot go on: see \"A node does not start\" in repair.md"
     )]
     Gap {
         /// Path of the log.

@@ -63,7 +63,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The content of a file is not valid.
-    #[error("{path} is damaged: see \"A node does not start\" in cluster.md")]
+    #[error("{path} is damaged: see \"A node does not start\" in repair.md")]
     Damaged {
         /// Its path.
         path: PathBuf,

@@ -516,8 +516,7 @@ fn damaged(cluster: &Cluster) -> Result<()> {
     let says = |what: &str| {
         eventually(BACK, || {
             let log = cluster.sh(N3, "journalctl -u ssid -o cat --no-pager -n 40")?;
-            let told =
-                log.contains(what) && log.contains("\"A node does not start\" in cluster.md");
+            let told = log.contains(what) && log.contains("\"A node does not start\" in repair.md");
             Ok((!told).then_some(log))
         })
     };
