@@ -12,7 +12,7 @@ BUILD := build$(if $(BENCH),/bench)
 # A profile of Cargo.toml.
 PROFILE := release
 USER := ssid ssictl ssi-session ssi-volume $(if $(BENCH),,agent switch)
-HELPERS := ssi-access ssi-files ssi-pods
+HELPERS := ssi-access ssi-files ssi-pods ssi-selftest
 
 .DEFAULT_GOAL := help
 
@@ -36,11 +36,11 @@ programs:
 		$(if $(BENCH),--features ssid/bench)
 
 # The demos do without them. A run of cargo for all would build the other programs again, with other features of their libraries.
-helpers: ## build the programs for manifests, for /ssi, and for capabilities
+helpers: ## build the programs for manifests, for /ssi, for capabilities, and for the self-test
 	@vm/programs $(BUILD) $(PROFILE) '$(HELPERS)' $(addprefix --package ,$(HELPERS))
 	@vm/dependencies save
 
-deb: ## make Debian packages in build/deb/, for Debian's newest kernel or for KERNEL, a series or a release
+deb: ## make Debian packages in build/deb/, for Debian's newest kernel or for KERNEL, a series or a release; FLAVOUR=cloud
 	@packaging/newest
 
 repo: ## the same; then test that kernel, and publish it in the apt repository REPO (/srv/unum)

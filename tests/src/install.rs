@@ -6,6 +6,7 @@ pub mod foreign;
 pub mod installed;
 pub mod module;
 pub mod next_release;
+pub mod selftest;
 pub mod systemd;
 pub mod update;
 

@@ -168,6 +168,7 @@ pub fn all() -> Vec<Test> {
         .chain(cluster::balance::tests())
         .chain(cluster::features::tests())
         .chain(checkpoint::tests())
+        .chain(install::selftest::tests())
         .chain(volumes::tests())
         .chain(pods::tests())
         .chain(access::tests())

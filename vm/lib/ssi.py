@@ -41,7 +41,7 @@ SESSION = "/usr/libexec/ssi-session"
 PROGRAMS = {**MODULES, "ssid": "/usr/sbin/ssid", "ssictl": "/usr/bin/ssictl", "ssi-session": SESSION}
 """The files that a node needs, and their paths there. The first releases had fewer."""
 
-HELPERS = {name: f"/usr/libexec/{name}" for name in ("ssi-access", "ssi-files")}
+HELPERS = {name: f"/usr/libexec/{name}" for name in ("ssi-access", "ssi-files", "ssi-selftest")}
 """A node gets these if they are built. The demos do without them."""
 
 PROGRAMS_BYTES = 128 << 20

@@ -4,6 +4,11 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The note that has the build ID of the loaded module, relative to the root directory.
+pub const LOADED_MODULE: &str = "sys/module/ssi/notes/.note.gnu.build-id";
+/// A copy of [`LOADED_MODULE`], which `ssictl selftest` makes when it passes.
+pub const TESTED_MODULE: &str = "var/cache/unum/selftest.passed";
+
 /// The kernel that a node runs, and the one that it boots next.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 pub struct Kernel {
@@ -28,6 +33,9 @@ pub struct Kernel {
     pub needs_reboot: Option<String>,
     /// Whether a newer kernel is installed than the running one.
     pub outdated: bool,
+    /// Whether `ssictl selftest` has yet to pass with the module that is loaded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub untested: Option<bool>,
 }
 
 /// A node and its kernels.

@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use unum_api::check::Kernel;
+use unum_api::check::{Kernel, LOADED_MODULE, TESTED_MODULE};
 
 use self::grub::Linux;
 use crate::base::machine;
@@ -125,6 +125,7 @@ impl Root<'_> {
             remedy,
             needs_reboot,
             outdated,
+            untested: Some(self.bytes(TESTED_MODULE) != self.bytes(LOADED_MODULE)),
         }
     }
 
@@ -277,7 +278,7 @@ impl Root<'_> {
 
     /// Why a machine needs a reboot although it keeps its kernel, for which `module` is installed.
     fn other_need(&self, running: &str, module: Option<PathBuf>) -> Option<String> {
-        let loaded = self.bytes("sys/module/ssi/notes/.note.gnu.build-id");
+        let loaded = self.bytes(LOADED_MODULE);
         let installed = module.and_then(|file| module_file::build_id(&file));
         if !loaded.is_empty() && installed.is_some_and(|id| id != loaded) {
             return Some("another module ssi is installed than the one that is loaded".to_owned());

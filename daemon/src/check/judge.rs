@@ -53,7 +53,7 @@ pub(super) fn judge(seen: &Seen) -> CheckReply {
     let answering = Vec::from_iter(seen.accounts.keys().copied());
     let inspected = Vec::from_iter(seen.machines.keys().copied());
     let drained = Vec::from_iter(seen.drains.iter().filter(|d| d.1.is_ok()).map(|d| *d.0));
-    let table: [Check<'_>; 12] = [
+    let table: [Check<'_>; 13] = [
         ("nodes", nodes, &all, "all nodes are up"),
         (
             "kernel",
@@ -66,6 +66,12 @@ pub(super) fn judge(seen: &Seen) -> CheckReply {
             secure_boot,
             &inspected,
             "no module lacks a signature or a key",
+        ),
+        (
+            "selftest",
+            selftest,
+            &inspected,
+            "no module waits for its self-test",
         ),
         (
             "packages",
@@ -220,6 +226,13 @@ fn kernel(seen: &Seen, found: &mut Findings) {
 fn secure_boot(seen: &Seen, found: &mut Findings) {
     for (node, kernel) in kernels(seen).filter(|(_, k)| is_about_signature(k)) {
         obstacle(node, kernel, found);
+    }
+}
+
+fn selftest(seen: &Seen, found: &mut Findings) {
+    for (node, _) in kernels(seen).filter(|(_, k)| k.untested == Some(true)) {
+        let text = format!("the module of {node} has not passed its self-test");
+        found.add(WARNING, node, &text, "run `ssictl selftest` there");
     }
 }
 

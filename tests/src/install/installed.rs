@@ -44,6 +44,9 @@ pub fn tests() -> Vec<Test> {
     let tests = vec![
         Test::new("new-kernel", story::new_kernel),
         Test::new("boot", boot),
+        Test::new("selftest", |cluster| {
+            setup::installed(cluster).and_then(|()| super::selftest::passes(cluster))
+        }),
         Test::new("nfs", nfs::at_work),
         Test::new("upgrade", upgrade),
         Test::new("shutdown", shutdown),

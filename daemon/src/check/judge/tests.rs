@@ -91,6 +91,7 @@ fn a_node_that_tells_nothing_is_never_ok() {
     let rest = [
         "kernel",
         "secure-boot",
+        "selftest",
         "packages",
         "ports",
         "mounts",
@@ -98,6 +99,13 @@ fn a_node_that_tells_nothing_is_never_ok() {
     ];
     let rest = rest.map(|check| format!("unknown {check} -")).join(", ");
     finds(seen, &format!("failed nodes n2, {rest}"));
+}
+
+#[test]
+fn an_untested_module_is_a_warning() {
+    let seen = &mut ready();
+    its_kernel(seen).untested = Some(true);
+    finds(seen, "warning selftest n2");
 }
 
 #[test]

@@ -126,6 +126,9 @@ pub struct Kernel {
     /// [`api::Kernel::reason`].
     #[prost(string, optional, tag = "8")]
     pub reason: Option<String>,
+    /// [`api::Kernel::untested`].
+    #[prost(bool, optional, tag = "9")]
+    pub untested: Option<bool>,
 }
 
 impl From<api::Kernel> for Kernel {
@@ -139,6 +142,7 @@ impl From<api::Kernel> for Kernel {
             remedy: k.remedy,
             needs_reboot: k.needs_reboot,
             outdated: k.outdated,
+            untested: k.untested,
         }
     }
 }
@@ -154,6 +158,7 @@ impl From<Kernel> for api::Kernel {
             remedy: k.remedy.map(plain),
             needs_reboot: k.needs_reboot.map(plain),
             outdated: k.outdated,
+            untested: k.untested,
         }
     }
 }
