@@ -12,10 +12,10 @@ use unum_api::access::{
     ALL, CapabilitiesReply, CreateCapabilityParameters, CreateCapabilityReply, INVALID,
     RevokeCapabilityParameters, SignalParameters, check_rights, signal_number,
 };
+use unum_pod_commands::units::span;
 
 use crate::fail::{Fail, printable};
 use crate::out::{Output, Show, print, table};
-use crate::span::span;
 use crate::{ask, out, token};
 
 /// `ssictl cap`.
@@ -29,7 +29,7 @@ pub(crate) enum CapCommand {
         #[arg(long, required = true, value_delimiter = ',')]
         rights: Vec<String>,
         /// Its lifetime, at most a year
-        #[arg(long, value_parser = span, default_value = "24h")]
+        #[arg(long, value_name = "DURATION", value_parser = span, default_value = "24h")]
         ttl: Duration,
         #[command(flatten)]
         show: Show,
@@ -46,7 +46,7 @@ pub(crate) enum CapCommand {
         #[arg(long)]
         object: Option<String>,
         /// Let it end after this time at the latest
-        #[arg(long, value_parser = span)]
+        #[arg(long, value_name = "DURATION", value_parser = span)]
         ttl: Option<Duration>,
     },
     /// Print the ID of a token and its conditions, all of which must hold. The cluster is not asked

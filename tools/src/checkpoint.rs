@@ -15,11 +15,11 @@ use unum_api::checkpoint::{
     CheckpointParameters, Image, ImageReply, ImagesReply, ProtectParameters, RemoveImageParameters,
     RestartParameters, SuspendParameters, UnprotectParameters,
 };
+use unum_pod_commands::units::span;
 
 use crate::ask;
 use crate::fail::{Fail, printable};
 use crate::out::{self, Output, Show};
-use crate::span::span;
 use crate::stream::{into_file, with_stream};
 
 /// `ssictl suspend`.
@@ -108,7 +108,7 @@ pub(crate) struct Restart {
 #[derive(Args, Debug, Default)]
 pub(crate) struct Protection {
     /// Time between two checkpoints, such as 30s or 2h [default: 10m, and at least 20 times what one takes]
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "DURATION", value_parser = span)]
     every: Option<Duration>,
     /// Put the files that it has open for writing, and your temporary files, into each checkpoint
     #[arg(long)]

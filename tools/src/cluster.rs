@@ -14,12 +14,12 @@ use unum_api::admin::{
     CreateTokenParameters, DropTokenParameters, InitParameters, InvitationReply, RecoverParameters,
     TokensReply,
 };
+use unum_pod_commands::units::span;
 
 use crate::fail::{Fail, NOT_RUNNING};
 use crate::node::set_aside;
 use crate::out::{Output, Show, print, table, time};
 use crate::reboot::Reboot;
-use crate::span::span;
 use crate::{ask, out};
 
 /// `ssictl cluster`.
@@ -100,7 +100,7 @@ pub(crate) enum TokenCommand {
 #[derive(Args, Debug)]
 pub(crate) struct TokenCreate {
     /// Lifetime of the token: 90s, 15m, 24h or 7d
-    #[arg(long, default_value = "24h", value_parser = span)]
+    #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = span)]
     pub(crate) ttl: Duration,
     /// Number of machines that can join with the token (default: as many as a cluster can have)
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_NODE)))]

@@ -18,6 +18,7 @@ use unum_api::admin::{
     Verdict, WhyRebootReply,
 };
 use unum_api::{NodesReply, TiesParameters};
+use unum_pod_commands::units::seconds;
 
 use crate::fail::{Fail, REFUSED, printable};
 use crate::migrate::noted;
@@ -51,8 +52,8 @@ pub(crate) struct Drain {
     /// Put the programs that no other node takes on the disk, and resume them after the next boot
     #[arg(long)]
     pub(crate) park: bool,
-    /// Begin no other move after this many seconds
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Begin no other move after this time
+    #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX))]
     pub(crate) deadline: Option<u32>,
     /// Extend the deadline by the time in which memory is transferred
     #[arg(long, requires = "deadline")]

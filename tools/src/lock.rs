@@ -32,6 +32,7 @@ use unum_api::lock::{
     ReleaseParameters, ResumeParameters,
 };
 use unum_api::varlink::{self, Client};
+use unum_pod_commands::units::seconds;
 
 use crate::fail::Fail;
 use crate::out::{Output, Show, print, table};
@@ -82,12 +83,12 @@ pub(crate) struct LockRun {
     /// Share the lock with other readers
     #[arg(long)]
     pub(crate) read: bool,
-    /// Longest wait for the lock in seconds; 0 means not to wait (default: one day)
-    #[arg(long, value_name = "SECONDS", default_value = "86400", hide_default_value = true, value_parser = clap::value_parser!(u64).range(0..=86_400))]
+    /// Longest wait for the lock; 0 means not to wait (default: one day)
+    #[arg(long, value_name = "DURATION", default_value = "86400", hide_default_value = true, value_parser = seconds(0..=86_400_u64))]
     pub(crate) wait: u64,
-    /// The lock is released if nothing was heard of this node for this many seconds. The command is terminated before
+    /// The lock is released if nothing was heard of this node for this time. The command is terminated before
     /// that
-    #[arg(long, value_name = "SECONDS", default_value = "15", value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, value_name = "DURATION", default_value = "15", value_parser = seconds(1..=3600_u64))]
     pub(crate) ttl: u64,
     /// Take the lock away from its holders on this node, with all locks of their sessions. For administrators
     #[arg(long, conflicts_with = "run")]

@@ -39,7 +39,6 @@ mod shell;
 mod shm;
 mod show;
 mod site;
-mod span;
 mod store;
 mod stream;
 mod ties;

@@ -17,6 +17,7 @@ use unum_api::{
     ChooseParameters, ChooseReply, Considered, MigrateParameters, MigrateReply, Migration,
     NodesReply, WhyParameters, WhyReply,
 };
+use unum_pod_commands::units::seconds;
 
 use crate::fail::Fail;
 use crate::out::Output;
@@ -42,8 +43,8 @@ pub(crate) struct Migrate {
     /// Leave the children of the process on its home node. While it is away, it appears to have no children
     #[arg(long)]
     pub(crate) leave_children: bool,
-    /// Stop waiting after this many seconds. The migration itself continues
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    /// Stop waiting after this time. The migration itself continues
+    #[arg(long, value_name = "DURATION", value_parser = seconds(1..=86_400_u64))]
     pub(crate) timeout: Option<u64>,
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]

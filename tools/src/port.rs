@@ -17,6 +17,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use serde::Serialize;
 use serde_json::json;
 use unum_api::port::{CallPortParameters, CallPortReply, MAX_CALL_BYTES, PortsReply};
+use unum_pod_commands::units::seconds;
 use unum_ports::{Answer, Call, MAX_BYTES, Ports, Request, Service, users};
 
 use crate::fail::Fail;
@@ -88,7 +89,7 @@ pub(crate) struct Sent {
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) data: OsString,
     /// Longest wait for the answer
-    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "DURATION", default_value = "30", value_parser = seconds(1..=86_400_u64))]
     pub(crate) timeout: u64,
 }
 

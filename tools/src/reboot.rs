@@ -13,6 +13,7 @@ use unum_api::reboot::{
     DEFAULT_TIMEOUT_S, RebootNode, RebootParameters, RebootReply, RebootReport,
 };
 use unum_api::varlink::Client;
+use unum_pod_commands::units::span;
 
 use crate::fail::{Fail, printable};
 use crate::out::{Output, Show};
@@ -36,7 +37,7 @@ pub(crate) struct Reboot {
     #[arg(long, value_name = "HARM", value_parser = ["warnings", "losses"])]
     accept: Option<String>,
     /// Stop if a node is not back after this time: 90s, 15m or 2h (default: 30m)
-    #[arg(long, value_name = "TIME", value_parser = crate::span::span)]
+    #[arg(long, value_name = "DURATION", value_parser = span)]
     timeout: Option<Duration>,
     /// Move this service of the machine too, from each node on which it runs. May be repeated
     #[arg(long = "service", value_name = "UNIT")]

@@ -21,6 +21,7 @@ use ssi::dsm::wire::{
 use ssi::proto::id::MAX_NODE;
 use ssi::proto::wire::split;
 use unum_api::session::has_common_shm;
+use unum_pod_commands::units::seconds;
 
 use crate::fail::Fail;
 use crate::out::{self, Output, Show};
@@ -64,8 +65,8 @@ pub(crate) struct Stat {
 /// `ssictl shm top`.
 #[derive(Args, Debug)]
 pub(crate) struct Top {
-    /// Seconds between two looks
-    #[arg(short, long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// Time between two looks
+    #[arg(short, long, value_name = "DURATION", default_value_t = 2, value_parser = seconds(1..=3600_u64))]
     delay: u64,
     /// End after this many tables
     #[arg(short = 'n', long, value_name = "COUNT")]

@@ -13,6 +13,7 @@ use unum_api::volume::{
     AddVolumeParameters, CreateVolumeParameters, MoveVolumeParameters, RemoveVolumeParameters,
     RepairVolumeParameters, Volume, VolumeReply, VolumesReply,
 };
+use unum_pod_commands::units::size;
 
 use crate::ask;
 use crate::fail::{Fail, printable};
@@ -56,7 +57,7 @@ pub(crate) enum VolumeCommand {
         /// An empty block device, or a new file, for each of two copies [default: a file in /var/lib/unum-volumes]
         #[arg(long, value_name = "PATH")]
         device: Option<String>,
-        /// The size of such a file, such as 500G [default: half of the free room]
+        /// The size of such a file, such as 500G or 1.5T [default: half of the free room]
         #[arg(long, value_parser = size)]
         size: Option<u64>,
         /// The directory of the first node that is taken over [default: the mount point]
@@ -124,21 +125,6 @@ pub(crate) enum VolumeCommand {
         #[arg(required = true, trailing_var_arg = true)]
         command: Vec<OsString>,
     },
-}
-
-fn size(text: &str) -> Result<u64, &'static str> {
-    let text = text.to_ascii_uppercase();
-    let text = text.trim_end_matches('B').trim_end_matches('I');
-    let (digits, shift) = "KMGT"
-        .chars()
-        .zip(1..)
-        .find_map(|(unit, k)| Some((text.strip_suffix(unit)?, 10 * k)))
-        .unwrap_or((text, 0));
-    digits
-        .parse()
-        .ok()
-        .and_then(|number: u64| number.checked_mul(1 << shift))
-        .ok_or("a whole number with K, M, G or T is wanted")
 }
 
 impl VolumeCommand {

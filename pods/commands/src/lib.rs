@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 //! The commands for manifests. `ssictl` has them for its help and manual, and hands its arguments to `ssi-pods`.
+//! So the units that both programs accept are here too.
 #![forbid(unsafe_code)]
+
+pub mod units;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -148,7 +151,7 @@ pub enum Rollout {
         #[command(flatten)]
         which: Which,
         /// Give up after this time, such as 90s or 5m
-        #[arg(long, value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = units::span_or_zero)]
         timeout: Option<Duration>,
     },
     /// Go back to an earlier revision, with the images that it had
@@ -196,25 +199,4 @@ pub struct Label {
     /// Allow a new value for a label that has one
     #[arg(long)]
     pub overwrite: bool,
-}
-
-/// Parses a duration as kubectl does: `0`, `90s`, `1m30s`.
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    let part = |part: &str| {
-        let (number, unit) = part.split_at_checked(part.len().checked_sub(1)?)?;
-        let place = ["s", "m", "h"]
-            .iter()
-            .zip([1, 60, 3600])
-            .find(|known| *known.0 == unit)?;
-        Some(Duration::from_secs(
-            u64::from(number.parse::<u32>().ok()?) * place.1,
-        ))
-    };
-    let parts = text
-        .split_inclusive(char::is_alphabetic)
-        .filter(|_| text != "0");
-    parts
-        .map(part)
-        .sum::<Option<_>>()
-        .ok_or("expected a number and s, m or h")
 }

@@ -180,7 +180,7 @@ fn follow(daemon: &Daemon, name: &str, until: Option<Instant>) -> Result<()> {
 pub fn status(daemon: &Daemon, which: &Which, timeout: Option<Duration>) -> Result<()> {
     let until = timeout
         .filter(|time| !time.is_zero())
-        .map(|time| Instant::now() + time);
+        .and_then(|time| Instant::now().checked_add(time));
     deployments(daemon, which)?
         .iter()
         .try_for_each(|name| follow(daemon, name, until))
