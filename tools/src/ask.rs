@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 use unum_api::INTERFACE;
 use unum_api::access::PresentParameters;
 use unum_api::varlink::{Client, Error};
@@ -42,6 +42,17 @@ pub(crate) fn once<T: DeserializeOwned>(
     let method = format!("{INTERFACE}.{method}");
     let call = || connect(socket, Some(ANSWER_IN))?.ask(&method, parameters);
     call().map_err(|e| Fail::call(socket, e))
+}
+
+/// The same for one without parameters that a single server refuses. There the answer is none.
+pub(crate) fn of_cluster<T: DeserializeOwned>(
+    socket: &Path,
+    method: &str,
+) -> Result<Option<T>, Fail> {
+    match once(socket, method, &json!({})) {
+        Err(fail) if fail.reason() == Some("no-cluster") => Ok(None),
+        reply => reply.map(Some),
+    }
 }
 
 /// The same for one that may take hours.

@@ -23,18 +23,9 @@ pub(crate) struct Check {
     /// Assume that this service of the machines moves, too. May be repeated
     #[arg(long = "service", value_name = "UNIT")]
     services: Vec<String>,
-    /// The same as `--output json`
-    #[arg(long, conflicts_with = "output")]
-    json: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
-    output: Output,
-}
-
-impl Check {
-    pub(crate) fn output(&self) -> Output {
-        if self.json { Output::Json } else { self.output }
-    }
+    pub(crate) output: Output,
 }
 
 /// Prints all checks. The exit status tells whether the cluster is ready.
@@ -46,7 +37,7 @@ pub(crate) fn check(socket: &Path, a: &Check) -> Result<ExitCode, Fail> {
         Client::connect(socket, Some(ANSWER_IN))?.ask(&format!("{INTERFACE}.Check"), &parameters)
     };
     let reply: CheckReply = call().map_err(|e| Fail::call(socket, e))?;
-    match a.output() {
+    match a.output {
         Output::Json => out::json(&reply)?,
         Output::Text => print(&reply)?,
     }

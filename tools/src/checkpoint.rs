@@ -2,6 +2,8 @@
 
 //! `ssictl suspend`, `resume`, `checkpoint`, `restart`, `protect` and `unprotect`.
 
+mod remove;
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,15 +14,16 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 use serde_json::json;
 use unum_api::checkpoint::{
-    CheckpointParameters, Image, ImageReply, ImagesReply, ProtectParameters, RemoveImageParameters,
-    RestartParameters, SuspendParameters, UnprotectParameters,
+    CheckpointParameters, Image, ImageReply, ImagesReply, ProtectParameters, RestartParameters,
+    SuspendParameters, UnprotectParameters,
 };
 use unum_pod_commands::units::span;
 
-use crate::ask;
+use self::remove::{Remove, remove};
 use crate::fail::{Fail, printable};
 use crate::out::{self, Output, Show};
 use crate::stream::{into_file, with_stream};
+use crate::{ask, question};
 
 /// `ssictl suspend`.
 #[derive(Args, Debug)]
@@ -46,6 +49,9 @@ pub(crate) struct Checkpoint {
     /// Write the image to this file, and not to the store. `json` and `text` are output formats, as elsewhere
     #[arg(short, long, value_name = "FILE")]
     output: Vec<PathBuf>,
+    /// The same as `-o json`
+    #[arg(long, hide = true)]
+    json: bool,
     /// Also store the files that it has open for writing, and your temporary files
     #[arg(long)]
     copy_files: bool,
@@ -56,11 +62,7 @@ enum CheckpointCommand {
     /// List your images, or all as an administrator
     Ls(Show),
     /// Delete images. A suspended program is lost then
-    Rm {
-        /// The ID of an image, or its PID
-        #[arg(required = true)]
-        image: Vec<String>,
-    },
+    Rm(Remove),
 }
 
 /// What `resume` and `restart` have in common.
@@ -134,6 +136,7 @@ impl Checkpoint {
     pub(crate) fn output(&self) -> Output {
         match &self.command {
             Some(CheckpointCommand::Ls(show)) => show.output,
+            _ if self.json => Output::Json,
             _ => self
                 .output
                 .iter()
@@ -222,14 +225,19 @@ pub(crate) fn checkpoint(socket: &Path, a: &Checkpoint) -> Result<(), Fail> {
         copy_files: Some(a.copy_files),
         fd: None,
     };
-    match (
-        &a.command,
-        a.output.iter().rfind(|word| format_of(word).is_none()),
-    ) {
+    let file = a.output.iter().rfind(|word| format_of(word).is_none());
+    if let Some(word @ ("yaml" | "wide" | "name")) = file.and_then(|file| file.to_str()) {
+        let text = format!("{word} is no format here, but a file for the memory of the program");
+        let hint = format!("write `-o json` for a format, or `-o ./{word}` for that file");
+        // A script may mean the file.
+        if question::is_attended() {
+            return Err(Fail::usage(text, &hint));
+        }
+        out::note(&format!("warning: {text}; {hint}"));
+    }
+    match (&a.command, file) {
         (Some(CheckpointCommand::Ls(show)), _) => list(socket, show.output),
-        (Some(CheckpointCommand::Rm { image }), _) => image.iter().cloned().try_for_each(|image| {
-            call(socket, "RemoveImage", &RemoveImageParameters { image }).map(drop)
-        }),
+        (Some(CheckpointCommand::Rm(a)), _) => remove(socket, a),
         (None, Some(path)) => tell(
             into_file(path, 0o600, |fd| {
                 call(
@@ -258,6 +266,19 @@ pub(crate) fn all_images(socket: &Path) -> Result<Vec<Image>, Fail> {
         out::note(&format!("warning: n{node} does not answer"));
     }
     Ok(reply.images)
+}
+
+/// Whether the image is a program that waits for its resume.
+pub(crate) fn is_stored(image: &Image) -> bool {
+    ["suspended", "parked"].contains(&image.kind.as_str())
+}
+
+/// What to do with a PID that is not running because it is stored.
+pub(crate) fn hint_if_stored(socket: &Path, pid: u32) -> Option<String> {
+    let reply: ImagesReply = ask::once(socket, "Images", &json!({})).ok()?;
+    let mut all = reply.images.into_iter();
+    let kind = all.find(|image| image.pid == pid && is_stored(image))?.kind;
+    Some(format!("it is {kind}: `ssictl resume {pid}` continues it"))
 }
 
 fn list(socket: &Path, output: Output) -> Result<(), Fail> {

@@ -3,10 +3,15 @@
 //! The commands of `ssictl`. The arguments of each stand beside its code. The help texts and manual pages are generated
 //! from the comments of both.
 
+pub(crate) mod help;
+
+use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use unum_api::DEFAULT_SOCKET;
+use unum_api::access::signal_number;
+use unum_pod_commands::habits;
 
 use crate::account::{GroupCommand, Ssh, UserCommand};
 use crate::acl::AclCommand;
@@ -18,16 +23,18 @@ use crate::cap::{CapCommand, Kill};
 use crate::check::Check;
 use crate::checkpoint::{Checkpoint, Protect, Restart, Resume, Suspend};
 use crate::cluster::ClusterCommand;
+use crate::complete::Completions;
 use crate::cpu::Cpu;
 use crate::drain::Drain;
 use crate::events::Events;
 use crate::kv::KvCommand;
 use crate::lock::{Lock, LockCommand};
+use crate::man::Man;
 use crate::migrate::{Migrate, Why};
-use crate::node::NodeCommand;
+use crate::node::{NodeCommand, NodeName, NodeUncordon};
 use crate::out::{Output, Show};
-use crate::pages::{Completions, Man};
 use crate::port::PortCommand;
+use crate::ps::Ps;
 use crate::run::Run;
 use crate::shell::{Logins, Session};
 use crate::shm::ShmCommand;
@@ -37,25 +44,11 @@ use crate::ties::Deps;
 use crate::top::Top;
 use crate::volume::VolumeCommand;
 
-const EXIT_CODES: &str = "\
-Exit status:
-  0    done
-  1    failed
-  2    wrong usage
-  3    the daemon, a node or the module is not running, or the cluster is degraded
-  4    no such process, node or server, or not permitted
-  5    refused: the process cannot move, or the cluster declined the request; see the reason code
-  6    waiting for the lock would cause a deadlock
-  7    the lock was lost while the command ran
-  124  not done in time
-`lock` exits with the status of its command: 126 or 127 if the command could not be started, 128 plus
-the signal number if a signal ended it.";
-
-/// Moves running processes between the nodes of a Unum cluster and shows where they are.
+/// Reboots servers without stopping their programs, and moves running processes between them.
 ///
-/// You can run each command on any node, for any process of the cluster.
+/// In a cluster, you can run each command on any node, for any process.
 #[derive(Debug, Parser)]
-#[command(name = "ssictl", version, after_help = EXIT_CODES, disable_help_subcommand = true)]
+#[command(name = "ssictl", version, disable_help_subcommand = true)]
 pub(crate) struct Arguments {
     /// Socket of the daemon
     #[arg(long, global = true, env = "SSI_SOCKET", value_name = "PATH", default_value = DEFAULT_SOCKET)]
@@ -66,19 +59,51 @@ pub(crate) struct Arguments {
     /// What to do
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// The process that the command is about, if there is one
+    #[arg(skip)]
+    pub(crate) about: Option<u32>,
+}
+
+/// All commands, with their other spellings and their help.
+pub(crate) fn grammar() -> clap::Command {
+    help::add(habits::allow(Arguments::command()))
+}
+
+/// Parses a command line. Its first word is the name of this program.
+pub(crate) fn parse(mut words: Vec<OsString>) -> Result<Arguments, clap::Error> {
+    let mut matches = grammar().try_get_matches_from(&words);
+    if matches.is_err() && spell_out_signal(&mut words).is_some() {
+        matches = grammar().try_get_matches_from(&words);
+    }
+    let matches = matches.map_err(|e| help::with_tip(e, &grammar()))?;
+    let pid = |(_, of): (_, &ArgMatches)| of.try_get_one("pid").ok()?.copied();
+    Ok(Arguments {
+        about: matches.subcommand().and_then(pid),
+        ..Arguments::from_arg_matches(&matches)?
+    })
+}
+
+/// Makes an option of the signal in `kill -9` or `kill -STOP`.
+fn spell_out_signal(words: &mut [OsString]) -> Option<()> {
+    let word = words.iter_mut().skip_while(|word| *word != "kill").nth(1)?;
+    let signal = signal_number(word.to_str()?.strip_prefix('-')?).ok()?;
+    *word = format!("--signal={signal}").into();
+    Some(())
 }
 
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Show whether all is well, whether a reboot is due, and what it would cost. The exit status is 3 if something is wrong
+    Status(Show),
     /// Move a running process to another node
     Migrate(Migrate),
     /// Tell whether a process could move, and if not, why
     Why(Why),
     /// List what a process and its descendants still need on other nodes
     Deps(Deps),
-    /// List the processes of the cluster
-    Ps(Show),
+    /// List processes and stored programs, and where they are
+    Ps(Ps),
     /// Watch all nodes and their busiest processes
     Top(Top),
     /// Run a command on another node. Its input, output, terminal and exit status stay here
@@ -145,6 +170,10 @@ pub(crate) enum Command {
     Reboot(crate::machine::Reboot),
     /// Move the programs of users away from a node, so that it can be rebooted. They live on without it
     Drain(Drain),
+    /// Let no more processes move to a node. The same as `ssictl node cordon`
+    Cordon(NodeName),
+    /// Let processes move to a node again. The same as `ssictl node uncordon`
+    Uncordon(NodeUncordon),
     /// Tell whether the cluster is ready for a reboot of its nodes, and what to do if not. The exit status is 1 if it is not
     Check(Check),
     /// Manage the nodes of the cluster
@@ -189,6 +218,12 @@ pub(crate) enum Command {
     /// Check the audit log of this node
     #[command(subcommand)]
     Audit(AuditCommand),
+    /// Show the options and examples of a command
+    Help {
+        /// Its words
+        #[arg(value_name = "COMMAND")]
+        words: Vec<String>,
+    },
     /// Show the versions of this tool and of the daemon
     Version(Show),
     /// Write manual pages
@@ -205,7 +240,8 @@ impl Command {
             Command::Migrate(a) => a.output,
             Command::Why(a) => a.output,
             Command::Deps(a) => a.output,
-            Command::Ps(a) | Command::Nproc(a) | Command::Version(a) => a.output,
+            Command::Ps(a) => a.output,
+            Command::Status(a) | Command::Nproc(a) | Command::Version(a) => a.output,
             Command::Balance(command) => command.output(),
             Command::Suspend(Suspend { show, .. }) | Command::Protect(Protect { show, .. }) => {
                 show.output
@@ -216,7 +252,7 @@ impl Command {
             Command::Checkpoint(a) => a.output(),
             Command::Reboot(a) => a.output(),
             Command::Drain(a) => a.output,
-            Command::Check(a) => a.output(),
+            Command::Check(a) => a.output,
             Command::Top(a) => a.output,
             Command::Events(a) => a.output,
             Command::Node(command) => command.output(),
@@ -251,6 +287,9 @@ impl Command {
             | Command::Shell(_)
             | Command::Logins { .. }
             | Command::Ssh { .. }
+            | Command::Cordon(_)
+            | Command::Uncordon(_)
+            | Command::Help { .. }
             | Command::Man(_)
             | Command::Completions(_) => Output::Text,
         };

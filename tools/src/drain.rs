@@ -29,7 +29,7 @@ use crate::{ask, out};
 /// What an estimate counts for the comparison of a program's files with those of the target, and for its image.
 const MS_FOR_A_PROGRAM: u64 = 250;
 /// What it expects of a network of 1 Gbit/s.
-const BYTES_IN_A_MS: u64 = 100_000;
+pub(crate) const BYTES_IN_A_MS: u64 = 100_000;
 
 /// `ssictl drain`.
 #[derive(Args, Debug)]
@@ -67,6 +67,9 @@ pub(crate) struct Drain {
     /// For a shutdown: move nothing, and only let the programs that run on other nodes outlive this one
     #[arg(long, conflicts_with_all = ["node", "dry_run", "strict", "deadline", "until_boot", "services"])]
     pub(crate) detach_only: bool,
+    /// In JSON, end with an object that has the verdict and the warnings
+    #[arg(long, conflicts_with = "detach_only")]
+    pub(crate) verdict: bool,
     /// Output format. JSON has one object for each program
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
@@ -128,6 +131,9 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
         (Some(NOT_SAFE), Some(harm)) => Fail::refused(NOT_SAFE, format!("{}: {harm}", f.message())),
         _ => f,
     })?;
+    if a.verdict && a.output == Output::Json {
+        out::json(&json!({ "verdict": harm.verdict, "warnings": harm.warnings }))?;
+    }
     let (verdict, harm) = (harm.verdict, harm.named().unwrap_or_default());
     let last = match verdict {
         _ if a.dry_run && a.park => format!(

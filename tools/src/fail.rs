@@ -12,8 +12,9 @@ use unum_api::failure::in_full;
 use unum_api::varlink;
 use unum_api::{ErrorParameters, INTERFACE};
 
-/// Exit statuses. clap exits with 2 on wrong usage.
+/// Exit statuses.
 const FAILED: u8 = 1;
+const USAGE: u8 = 2;
 pub(crate) const NOT_RUNNING: u8 = 3;
 const NOT_FOUND: u8 = 4;
 pub(crate) const REFUSED: u8 = 5;
@@ -109,6 +110,19 @@ impl Fail {
     /// A file cannot be read.
     pub(crate) fn unreadable(path: &str, e: &std::io::Error) -> Self {
         Self::new(FAILED, format!("cannot read {path}: {e}"), "")
+    }
+
+    /// Wrong usage that the grammar cannot tell.
+    pub(crate) fn usage(message: impl Into<String>, hint: &str) -> Self {
+        Self::new(USAGE, message, hint)
+    }
+
+    /// Gives a failure to find something another hint, if there is one.
+    pub(crate) fn if_not_found(mut self, hint: impl FnOnce() -> Option<String>) -> Self {
+        if self.status == NOT_FOUND && self.reason().is_none() {
+            self.parameters.hint = hint().or(self.parameters.hint);
+        }
+        self
     }
 
     /// The code of a refusal.

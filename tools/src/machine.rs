@@ -8,7 +8,6 @@ mod harm;
 mod schedule;
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
@@ -23,9 +22,10 @@ use unum_api::check::Kernel;
 use unum_api::reboot::{BootItem, LastBootParameters, LastBootReply};
 
 use self::harm::{Accept, Harm, by_user, line};
+pub(crate) use self::schedule::notice;
 use crate::fail::{Fail, printable};
 use crate::out::Output;
-use crate::{ask, checkpoint, out};
+use crate::{ask, checkpoint, out, question};
 
 /// The transient unit, and its timer.
 const UNIT: &str = "unum-reboot";
@@ -98,7 +98,7 @@ fn run(command: &mut Command) -> Result<String, Fail> {
     }
 }
 
-fn last_boot(socket: &Path, news: bool) -> Result<LastBootReply, Fail> {
+pub(crate) fn last_boot(socket: &Path, news: bool) -> Result<LastBootReply, Fail> {
     ask::once(socket, "LastBoot", &LastBootParameters { news: Some(news) })
 }
 
@@ -131,7 +131,7 @@ pub(crate) fn reboot(socket: &Path, a: &Reboot) -> Result<(), Fail> {
     }
     let mut accept = a.accept;
     if harm.level() > accept {
-        if !is_confirmed()? {
+        if !question::is_confirmed("Reboot nevertheless?")? {
             return Err(not_safe("nothing has happened", &harm));
         }
         accept = harm.level();
@@ -174,16 +174,6 @@ fn foresee(socket: &Path, kernel: Option<&Kernel>) -> Result<Harm, Fail> {
     harm.note_kernel(kernel);
     out::line(&harm.describe())?;
     Ok(harm)
-}
-
-fn is_confirmed() -> Result<bool, Fail> {
-    let mut answer = String::new();
-    if io::stdin().is_terminal() {
-        let _ = io::stderr().write_all(b"Reboot nevertheless? [y/N] ");
-        let read = io::stdin().read_line(&mut answer);
-        read.map_err(|e| Fail::other(&e))?;
-    }
-    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
 /// `at` has seconds since 1970.
@@ -295,7 +285,7 @@ fn undo(socket: &Path, parked: &BTreeSet<u32>, node: Option<String>) -> Result<(
 }
 
 fn status(socket: &Path, news: bool, output: Output) -> Result<(), Fail> {
-    let (reply, planned) = (last_boot(socket, news)?, schedule::notice());
+    let (reply, planned) = (last_boot(socket, news)?, notice());
     if output == Output::Json {
         let mut all = json!(reply);
         all["planned"] = json!(planned);

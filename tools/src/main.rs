@@ -15,6 +15,7 @@ mod check;
 mod checkpoint;
 mod cli;
 mod cluster;
+mod complete;
 mod cpu;
 mod drain;
 mod events;
@@ -23,32 +24,34 @@ mod import;
 mod kv;
 mod lock;
 mod machine;
+mod man;
 mod migrate;
 mod names;
 mod node;
 mod out;
 mod outside;
-mod pages;
 mod password;
 mod pods;
 mod port;
+mod proc;
 mod progress;
+mod ps;
+mod question;
 mod reboot;
 mod run;
 mod shell;
 mod shm;
-mod show;
 mod site;
+mod status;
 mod store;
 mod stream;
 mod ties;
 mod token;
 mod top;
+mod version;
 mod volume;
 
 use std::process::ExitCode;
-
-use clap::{CommandFactory, Parser};
 
 use audit::AuditCommand;
 use cli::{Arguments, Command};
@@ -58,7 +61,7 @@ use lock::LockCommand;
 use node::NodeCommand;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = cli::parse(std::env::args_os().collect()).unwrap_or_else(|e| e.exit());
     let moves_itself = |a: &migrate::Migrate| !a.leave_children && outside::is_ancestor(a.pid);
     let helped = match &arguments.command {
         Command::Migrate(a) if moves_itself(a) => Some(outside::run()),
@@ -73,10 +76,11 @@ fn main() -> ExitCode {
         None => {}
     }
     let json = arguments.command.wants_json();
-    match run(arguments) {
-        Ok(code) => code,
-        Err(fail) => fail.report(json),
-    }
+    let (socket, about) = (arguments.socket.clone(), arguments.about);
+    run(arguments).unwrap_or_else(|fail| {
+        let hint = || checkpoint::hint_if_stored(&socket, about?);
+        fail.if_not_found(hint).report(json)
+    })
 }
 
 /// Runs the command. A successful command has exit status 0, with two exceptions: checks with a negative result, and
@@ -120,7 +124,8 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Unpin(a) => balance::pin(socket, &a, false),
         Command::Nproc(a) => balance::nproc(socket, a.output),
         Command::Deps(a) => ties::show(socket, a.pid, a.output),
-        Command::Ps(a) => show::ps(socket, a.output),
+        Command::Ps(a) => ps::ps(socket, &a),
+        Command::Status(a) => return status::status(socket, a.output),
         Command::Run(a) => return run::run(socket, &a),
         Command::Attach(a) => attach::attach(socket, &a),
         Command::Top(a) => return top::top(socket, &a),
@@ -133,6 +138,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
             NodeCommand::Leave(a) => node::leave(socket, &a),
             NodeCommand::Remove(a) => node::remove(socket, &a),
             NodeCommand::Revoke(a) => node::revoke(socket, &a.node, true),
+            NodeCommand::Drain(a) => drain::drain(socket, &a),
             NodeCommand::Cordon(a) => node::cordon(socket, a.node, true),
             NodeCommand::Uncordon(a) => node::uncordon(socket, a),
             NodeCommand::Address(a) => node::address(socket, a),
@@ -147,14 +153,20 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Check(a) => return check::check(socket, &a),
         Command::Reboot(a) => machine::reboot(socket, &a),
         Command::Drain(a) => drain::drain(socket, &a),
+        Command::Cordon(a) => node::cordon(socket, a.node, true),
+        Command::Uncordon(a) => node::uncordon(socket, a),
         Command::User(command) => account::user(socket, command),
         Command::Group(command) => account::group(socket, command),
         Command::Ssh { action } => account::ssh(socket, action),
         Command::Events(a) => events::events(socket, &a),
         Command::Audit(AuditCommand::Verify(a)) => audit::verify(&a),
-        Command::Version(a) => show::version(socket, a.output),
-        Command::Man(a) => pages::man(&a, Arguments::command()),
-        Command::Completions(a) => pages::completions(&a, Arguments::command()),
+        Command::Version(a) => version::version(socket, a.output),
+        Command::Man(a) => man::man(&a, cli::grammar()),
+        Command::Help { words } => {
+            let text = cli::help::text(cli::grammar(), &words).unwrap_or_else(|e| e.exit());
+            out::bytes(text.as_bytes())
+        }
+        Command::Completions(a) => complete::completions(socket, &a, cli::grammar()),
     }?;
     Ok(ExitCode::SUCCESS)
 }

@@ -17,6 +17,11 @@ pub(crate) fn of_user(uid: u32) -> Option<String> {
     field("passwd", &uid.to_string(), 0)
 }
 
+/// The name of a user, or else his number.
+pub(crate) fn user_or_number(uid: u32) -> String {
+    of_user(uid).unwrap_or_else(|| uid.to_string())
+}
+
 /// The ID that a name has in the database `passwd` or `group`. A number stands for itself.
 pub(crate) fn id_of(database: &str, name: &str) -> Result<u32, &'static str> {
     let look_up = || field(database, name, 2)?.parse().ok();

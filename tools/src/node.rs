@@ -31,6 +31,8 @@ pub(crate) enum NodeCommand {
     Remove(NodeRemove),
     /// Remove another node at once, even if it is alive, and revoke its certificates
     Revoke(NodeName),
+    /// The same as `ssictl drain`
+    Drain(drain::Drain),
     /// Let no more processes move to a node. Those that run there stay
     Cordon(NodeName),
     /// Let processes move to a node again
@@ -50,6 +52,7 @@ impl NodeCommand {
             NodeCommand::Ls(a) => a.output,
             NodeCommand::Show(a) => a.output,
             NodeCommand::Join(a) => a.output,
+            NodeCommand::Drain(a) => a.output,
             NodeCommand::Leave(_)
             | NodeCommand::Remove(_)
             | NodeCommand::Revoke(_)

@@ -3,16 +3,18 @@
 //! Runs `ssictl` against a daemon that answers each method with an example, and checks what programs see of it: the
 //! fields of its JSON output, and its exit status.
 
-use std::io::{Read, Write};
-use std::os::unix::net::{UnixListener, UnixStream};
+mod daemon;
+
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
 use unum_api::audit::{chain, files};
-use unum_api::testing::{examples, fields, filled, keeps_released};
-use unum_api::varlink::{Call, Frames, MAX_CALL_BYTES, Reply, encode};
+use unum_api::testing::{fields, filled, keeps_released};
+use unum_api::varlink::{Call, Reply};
 use unum_api::{ErrorParameters, INTERFACE};
+
+use self::daemon::{example, serve};
 
 /// Commands that print JSON, and what they print it about.
 const COMMANDS: [&str; 29] = [
@@ -47,54 +49,15 @@ const COMMANDS: [&str; 29] = [
     "top --once",
 ];
 
-/// Answers with an example.
-fn example(call: &Call) -> Reply {
-    let method = call.method.rsplit_once('.').unwrap().1;
-    Reply {
-        parameters: Some(examples()[method].reply.clone()),
-        ..Reply::default()
-    }
-}
-
-fn converse(
-    mut stream: UnixStream,
-    answer: impl Fn(&Call) -> Reply,
-) -> Result<(), unum_api::varlink::Error> {
-    let mut frames = Frames::new(MAX_CALL_BYTES);
-    let mut chunk = [0; 4096];
-    loop {
-        while let Some(call) = frames.take::<Call>()? {
-            if call.method.ends_with(".Drain") {
-                let mut report = json!(answer(&call));
-                report["continues"] = true.into();
-                stream.write_all(&encode(&report)?).unwrap();
-            }
-            stream.write_all(&encode(&answer(&call))?).unwrap();
-        }
-        match stream.read(&mut chunk) {
-            Ok(0) | Err(_) => return Ok(()),
-            Ok(n) => frames.push(&chunk[..n]),
-        }
-    }
-}
-
 /// Runs `ssictl` in `dir` against a daemon that answers with `answer`. Returns its exit status and its output.
 fn ssictl(
     dir: &Path,
     arguments: &str,
     answer: impl Fn(&Call) -> Reply + Send + 'static,
 ) -> (i32, Value) {
-    let socket = dir.join("socket");
-    let _ = std::fs::remove_file(&socket);
-    let listener = UnixListener::bind(&socket).unwrap();
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            converse(stream.unwrap(), &answer).unwrap();
-        }
-    });
     let run = Command::new(env!("CARGO_BIN_EXE_ssictl"))
         .current_dir(dir)
-        .env("SSI_SOCKET", &socket)
+        .env("SSI_SOCKET", serve(dir, answer))
         .args(arguments.split(' '))
         .args(["-o", "json"])
         .output()
@@ -215,4 +178,23 @@ fn a_node_may_have_the_name_best() {
     assert_eq!(migrate("best", "migrate 1 --to best"), 0);
     let policy = "migrate 1 --to best --policy least_loaded";
     assert_eq!(migrate("best", policy), 7);
+}
+
+#[test]
+fn a_drain_prints_its_verdict_only_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let verdict = |words: &str| {
+        let answer = |_: &Call| Reply {
+            parameters: Some(json!({ "verdict": "safe" })),
+            ..Reply::default()
+        };
+        let mut drain = Command::new(env!("CARGO_BIN_EXE_ssictl"));
+        drain.env("SSI_SOCKET", serve(dir.path(), answer));
+        String::from_utf8(drain.args(words.split(' ')).output().unwrap().stdout).unwrap()
+    };
+    assert_eq!(verdict("drain n1 --json"), "");
+    assert_eq!(
+        verdict("node drain n1 --json --verdict"),
+        "{\"verdict\":\"safe\",\"warnings\":[]}\n"
+    );
 }

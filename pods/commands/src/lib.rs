@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 //! The commands for manifests. `ssictl` has them for its help and manual, and hands its arguments to `ssi-pods`.
-//! So the units that both programs accept are here too.
+//! So the spellings and units that both programs accept are here too.
 #![forbid(unsafe_code)]
 
+pub mod habits;
 pub mod units;
 
 use std::path::PathBuf;

@@ -105,7 +105,7 @@ pub(super) fn announce(at: u64, if_needed: bool, harm: &Harm) -> Result<(), Fail
 }
 
 /// What the caller is told about the planned reboot, if there is one.
-pub(super) fn notice() -> Option<String> {
+pub(crate) fn notice() -> Option<String> {
     fs::symlink_metadata(WAITING).ok()?;
     let read = |name: &str| fs::read_to_string(Path::new(NOTICES).join(name)).ok();
     read(&rustix::process::getuid().as_raw().to_string()).or_else(|| read("all"))

@@ -3,8 +3,6 @@
 //! What `ssictl top` displays, and where it comes from.
 
 use std::collections::HashMap;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Instant;
 
@@ -15,10 +13,10 @@ use unum_api::{LoadsReply, Node, NodeLoad, NodesReply, ProcessUsage, PsReply, Us
 
 use crate::ask;
 use crate::fail::Fail;
+use crate::proc::{self, Seen};
 
 /// Clock ticks per second in `/proc`.
 const TICKS: f64 = 100.0;
-const PAGE_BYTES: u64 = 4096;
 
 /// A process as displayed.
 #[derive(Clone, Debug, Serialize)]
@@ -104,13 +102,8 @@ impl Looker {
         self.at = Some(now);
         let before = std::mem::take(&mut self.ticks);
         let mut processes = Vec::new();
-        let entries = fs::read_dir("/proc").map_err(|e| Fail::other(&e))?;
-        let pids = entries.filter_map(|e| e.ok()?.file_name().to_str()?.parse().ok());
-        for pid in pids {
-            // A process that has ended meanwhile is left out.
-            let Some((mut p, ticks)) = self.process(pid) else {
-                continue;
-            };
+        for seen in proc::all() {
+            let (pid, ticks, mut p) = (seen.pid, seen.ticks, self.process(&seen));
             let home = NodeId::of_pid(pid).map_or(own, |n| n.get().into());
             p.node = places.get(&pid).copied().unwrap_or(home);
             p.usage = usage.get(&pid).copied();
@@ -130,34 +123,19 @@ impl Looker {
         })
     }
 
-    /// Reads a process, and the clock ticks that it has used.
-    fn process(&mut self, pid: u32) -> Option<(Process, u64)> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let (head, rest) = stat.rsplit_once(") ")?;
-        let fields: Vec<&str> = rest.split(' ').collect();
-        let number = |n: usize| fields.get(n)?.parse::<u64>().ok();
-        let uid = fs::metadata(format!("/proc/{pid}")).ok()?.uid();
-        let user = self
-            .users
-            .entry(uid)
-            .or_insert_with(|| crate::names::of_user(uid).unwrap_or_else(|| uid.to_string()));
-        let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let arguments = String::from_utf8_lossy(&arguments).replace('\0', " ");
-        let command = match arguments.trim() {
-            "" => format!("[{}]", head.split_once('(')?.1),
-            text => text.to_owned(),
-        };
-        let process = Process {
-            pid,
+    fn process(&mut self, seen: &Seen) -> Process {
+        let user = self.users.entry(seen.uid);
+        let user = user.or_insert_with(|| crate::names::user_or_number(seen.uid));
+        Process {
+            pid: seen.pid,
             node: 0,
             user: user.clone(),
-            state: fields.first()?.chars().next()?,
+            state: seen.state,
             cpu: 0.0,
             usage: None,
-            memory_bytes: number(21)? * PAGE_BYTES,
-            command: command.chars().filter(|c| !c.is_control()).collect(),
-        };
-        Some((process, number(11)? + number(12)?))
+            memory_bytes: seen.memory_bytes,
+            command: seen.command().replace(char::is_control, ""),
+        }
     }
 }
 
