@@ -23,9 +23,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{ArgAction, Parser, Subcommand};
+use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+use serde_json::json;
+use unum_api::ErrorParameters;
 use unum_api::pods::{AGENT, PROGRAM};
-use unum_pod_commands::{Label, PodCommand, Rollout};
+use unum_pod_commands::{Format, Label, PodCommand, Rollout, habits};
 
 use crate::agent;
 use crate::machine::Unit;
@@ -42,6 +44,9 @@ use crate::state::daemon::{Daemon, Exit, Fail, is_conflict};
 struct Arguments {
     #[arg(long, global = true, env = "SSI_SOCKET", default_value = unum_api::DEFAULT_SOCKET)]
     socket: PathBuf,
+    /// All commands of ssictl accept a token. These ignore it
+    #[arg(long = "cap", global = true, hide = true)]
+    _cap: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
 }
@@ -156,7 +161,17 @@ fn run(daemon: Daemon, command: Command) -> Result<()> {
 
 /// Runs the command of the arguments.
 pub fn main() -> ExitCode {
-    let Arguments { socket, command } = Arguments::parse();
+    let matches = habits::allow(Arguments::command()).get_matches();
+    let Arguments {
+        socket, command, ..
+    } = Arguments::from_arg_matches(&matches).unwrap_or_else(|e| e.exit());
+    let wants_json = matches!(
+        command,
+        Command::Public(PodCommand::Get {
+            output: Some(Format::Json),
+            ..
+        })
+    );
     let Err(e) = run(Daemon { socket }, command) else {
         return ExitCode::SUCCESS;
     };
@@ -167,5 +182,14 @@ pub fn main() -> ExitCode {
     {
         out::note(&format!("error: {line}"));
     }
-    ExitCode::from(fail.map_or(Exit::Failed, |fail| fail.exit) as u8)
+    let status = fail.map_or(Exit::Failed, |fail| fail.exit) as u8;
+    if wants_json {
+        let error = ErrorParameters {
+            message: format!("{e:#}"),
+            reason: fail.and_then(|fail| fail.reason.clone()),
+            ..ErrorParameters::default()
+        };
+        out::json_error(&json!({ "error": error, "status": status }));
+    }
+    ExitCode::from(status)
 }

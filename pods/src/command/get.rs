@@ -195,11 +195,7 @@ impl Listing {
             (_, all) => json!({ "apiVersion": "v1", "kind": "List", "items": all }),
         };
         match self.output {
-            Some(Format::Json) => out::bytes(
-                format!("{:#}\n", value())
-                    .replace('\x7f', "\\u007f")
-                    .as_bytes(),
-            ),
+            Some(Format::Json) => out::json(&value()),
             Some(Format::Yaml) => out::bytes(serde_saphyr::to_string(&value())?.as_bytes()),
             Some(Format::Name) => items
                 .iter()

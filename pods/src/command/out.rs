@@ -3,8 +3,10 @@
 //! Prints as kubectl does.
 
 use std::io::{self, ErrorKind, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
+use serde_json::Value;
 
 use crate::state::now_ms;
 
@@ -32,6 +34,22 @@ pub fn bytes(bytes: &[u8]) -> Result<()> {
 
 pub fn line(text: &str) -> Result<()> {
     bytes((printable(text) + "\n").as_bytes())
+}
+
+static HAS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Prints a value indented, as kubectl does.
+pub fn json(value: &Value) -> Result<()> {
+    HAS_JSON.store(true, Ordering::Relaxed);
+    bytes(format!("{value:#}\n").replace('\x7f', "\\u007f").as_bytes())
+}
+
+/// Prints an error in place of a result. After one, it would make the output unreadable for those who expect one value.
+pub fn json_error(error: &Value) {
+    if !HAS_JSON.load(Ordering::Relaxed) {
+        // If printing fails, the exit status is sufficient.
+        drop(line(&error.to_string().replace('\x7f', "\\u007f")));
+    }
 }
 
 pub fn note(text: &str) {
