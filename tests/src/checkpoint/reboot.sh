@@ -212,9 +212,15 @@ only_once() {
     soon says server listens
     outside client 192.0.2.1 7101
     talks client
+    user ssictl status | tee /dev/stderr | grep -E 'Cost: [1-9][0-9]* process.* of yours'
+    ssictl ps --user user | grep -E "^ *$(pid server) .* home .* user .* serve 7101$"
     park
     sleep 3
     says client '[0-9]+'
+    ssictl status | tee /dev/stderr | grep -E 'Stored: [0-9]+ parked'
+    refused 'it is parked' ssictl why "$(pid server)" --reboot
+    refused 'would be lost for good' script -qec "ssictl checkpoint rm $(pid server)" /dev/null <<<n
+    user ssictl ps --state parked | grep "^ *$(pid server) "
     user ssictl checkpoint rm "$(pid server)"
     soon says client 'ECONNRESET|EPIPE'
 

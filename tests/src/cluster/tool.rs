@@ -14,6 +14,7 @@ use crate::harness::cluster::{AS_USER, Cluster, N1, N2, N3, Node, USER};
 use crate::harness::host::eventually;
 use crate::harness::place::{Doing, prove_runs};
 use crate::harness::proc::{Proc, Start};
+use crate::harness::script;
 use crate::harness::ssictl::{find, last_json};
 use crate::harness::suite::Test;
 use crate::moves::hop;
@@ -119,6 +120,19 @@ fn ps(cluster: &Cluster) -> Result<()> {
         }
     }
     hop(&proc, "count", Doing::Sleeping, N2)?;
+    let pid = proc.pid();
+    for on in cluster.nodes() {
+        let details = format!(
+            "for as in '' user; do
+                $as ssictl ps --user user --node n2 -C 'count 20' | tee /dev/stderr |
+                    grep -E '^ *{pid} +n2 +n1 +away +[^ ]+ +user +[0-9]+M +.*count 20'
+            done
+            lacks '^ *{pid} ' ssictl ps --user root
+            ssictl completions bash -- migrate '' | grep -x {pid}
+            ssictl completions bash -- migrate {pid} --to n | grep -x n3"
+        );
+        script::until(cluster, on, &details)?;
+    }
     proc.must_pass()?;
     eventually(Duration::from_secs(30), || {
         for on in cluster.nodes() {
@@ -317,9 +331,15 @@ fn status(cluster: &Cluster) -> Result<()> {
         "{}",
         text.evidence()
     );
+    script::sh(
+        cluster,
+        N2,
+        "user ssictl status | tee /dev/stderr | grep -A1 'all is well' | grep 'n2; 3 of 3 nodes up'",
+    )?;
     let clock = |by: &str| cluster.sh(N3, &format!("date -s '{by} seconds' >/dev/null"));
     clock("+9")?;
-    let ahead = must_report(cluster, N1, &["the clock of n3 is "]);
+    let ahead = must_report(cluster, N1, &["the clock of n3 is "])
+        .and_then(|()| script::sh(cluster, N1, "refused 'the clock of n3 is ' ssictl status"));
     clock("-9")?;
     ahead.context("with a clock that is 9 s ahead")?;
     must_report(cluster, N1, &[]).context("with the clock put right")
