@@ -36,6 +36,7 @@ use crate::out::{Output, Show};
 use crate::port::PortCommand;
 use crate::ps::Ps;
 use crate::run::Run;
+use crate::selftest::Selftest;
 use crate::shell::{Logins, Session};
 use crate::shm::ShmCommand;
 use crate::site::SiteCommand;
@@ -176,6 +177,8 @@ pub(crate) enum Command {
     Uncordon(NodeUncordon),
     /// Tell whether the cluster is ready for a reboot of its nodes, and what to do if not. The exit status is 1 if it is not
     Check(Check),
+    /// Prove that a program survives a suspend on this machine, and a move to each other node. The exit status is 1 if it does not
+    Selftest(Selftest),
     /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(NodeCommand),
@@ -253,6 +256,7 @@ impl Command {
             Command::Reboot(a) => a.output(),
             Command::Drain(a) => a.output,
             Command::Check(a) => a.output,
+            Command::Selftest(a) => a.output,
             Command::Top(a) => a.output,
             Command::Events(a) => a.output,
             Command::Node(command) => command.output(),

@@ -22,7 +22,7 @@ use unum_api::check::Kernel;
 use unum_api::reboot::{BootItem, LastBootParameters, LastBootReply};
 
 use self::harm::{Accept, Harm, by_user, line};
-pub(crate) use self::schedule::notice;
+pub(crate) use self::schedule::{given_up, notice};
 use crate::fail::{Fail, printable};
 use crate::out::Output;
 use crate::{ask, checkpoint, out, question};
@@ -31,6 +31,7 @@ use crate::{ask, checkpoint, out, question};
 const UNIT: &str = "unum-reboot";
 /// systemd has this link while that unit runs.
 const RUNNING: &str = "/run/systemd/units/invocation:unum-reboot.service";
+pub(crate) const UNTESTED: &str = "the module has not passed its self-test: run `ssictl selftest`";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// `ssictl reboot`.
@@ -104,6 +105,14 @@ pub(crate) fn last_boot(socket: &Path, news: bool) -> Result<LastBootReply, Fail
 
 /// Checks, plans, makes or describes a reboot of this machine.
 pub(crate) fn reboot(socket: &Path, a: &Reboot) -> Result<(), Fail> {
+    act(socket, a).inspect_err(|fail| {
+        if a.in_unit {
+            schedule::give_up(fail.message());
+        }
+    })
+}
+
+fn act(socket: &Path, a: &Reboot) -> Result<(), Fail> {
     if let Some(RebootCommand::Status(a)) = &a.command {
         return status(socket, a.news, a.output);
     }
@@ -168,6 +177,9 @@ fn not_safe(what: &str, harm: &Harm) -> Fail {
 fn foresee(socket: &Path, kernel: Option<&Kernel>) -> Result<Harm, Fail> {
     if let Some(next) = kernel.and_then(|kernel| kernel.next.as_ref()) {
         out::line(&format!("the next kernel is {}", printable(next)))?;
+    }
+    if kernel.is_some_and(|kernel| kernel.untested == Some(true)) {
+        out::note(&format!("note: {UNTESTED}"));
     }
     let mut harm = Harm::default();
     harm.drain(socket, true, true)?;
@@ -289,6 +301,7 @@ fn status(socket: &Path, news: bool, output: Output) -> Result<(), Fail> {
     if output == Output::Json {
         let mut all = json!(reply);
         all["planned"] = json!(planned);
+        all["given_up"] = json!(given_up());
         return out::json(&all);
     }
     let mut lines = Vec::new();
@@ -306,6 +319,7 @@ fn status(socket: &Path, news: bool, output: Output) -> Result<(), Fail> {
         lines.push("no reboot has moved, parked or ended a program that you may see".to_owned());
     }
     lines.extend(planned);
+    lines.extend(given_up().filter(|_| !news));
     let need = reply.kernel.and_then(|kernel| kernel.needs_reboot);
     lines.extend(need.map(|why| format!("this machine needs a reboot: {}", printable(&why))));
     lines.iter().try_for_each(|text| out::line(text))

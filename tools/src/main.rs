@@ -39,6 +39,7 @@ mod ps;
 mod question;
 mod reboot;
 mod run;
+mod selftest;
 mod shell;
 mod shm;
 mod site;
@@ -151,6 +152,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Cluster(ClusterCommand::Reboot(a)) => reboot::reboot(socket, &a),
         Command::Cluster(ClusterCommand::Recover(a)) => cluster::recover(socket, &a),
         Command::Check(a) => return check::check(socket, &a),
+        Command::Selftest(a) => return selftest::selftest(socket, &a),
         Command::Reboot(a) => machine::reboot(socket, &a),
         Command::Drain(a) => drain::drain(socket, &a),
         Command::Cordon(a) => node::cordon(socket, a.node, true),

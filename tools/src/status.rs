@@ -166,6 +166,10 @@ impl Status {
             self.problems.push(text);
         }
         self.reboot_due |= boot.kernel.iter().any(|k| k.needs_reboot.is_some());
+        self.notes.extend(machine::given_up());
+        let is_untested = boot.kernel.iter().any(|k| k.untested == Some(true));
+        self.notes
+            .extend(is_untested.then(|| machine::UNTESTED.to_owned()));
         self.kernel = boot.kernel;
         (self.last_reboot_ms, self.last_reboot) = (boot.stopped_ms, boot.items);
     }

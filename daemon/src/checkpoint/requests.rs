@@ -327,7 +327,10 @@ impl Images {
                 .ok_or_else(|| no_image(&ask.id))
         };
         if holder.is_none() && file.is_none() {
-            let claim = self.store.claim(&ask.id, own()?.uid, false)?;
+            let claim = match own()? {
+                head if ask.deed() == Deed::Restart => self.claim_to_resume(&head)?,
+                head => self.store.claim(&ask.id, head.uid, false)?,
+            };
             return Ok((claim, Head::clone(&*own()?)));
         }
         let claim = self.store.claim(&new_id(0)?, user.uid, !user.is_admin)?;

@@ -509,7 +509,10 @@ asks_first() {
     ssictl reboot --if-needed | grep 'needs no reboot'
     refused 'only root' user ssictl reboot
     refused 'no time in the future' ssictl reboot --at never
+    ssictl reboot --at '+2 hours' --accept warnings
     start_unfit
+    systemctl start unum-reboot.service
+    soon bash -c 'ssictl reboot status | grep "was given up: .*--accept losses"'
     ssictl reboot --dry-run | grep -A 9 '^user: ' | grep "would end: $(pid unfit) sleep"
     refused '`--accept losses`' ssictl reboot --accept warnings
     ssictl reboot --at '23:59 tomorrow' --accept losses

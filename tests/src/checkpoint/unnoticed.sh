@@ -204,11 +204,12 @@ start_on_fuse() {
 }
 
 check_fuse() {
-    ssictl reboot status | grep "waits: $(pid far) "
+    soon bash -c "ssictl reboot status | grep 'waits: $(pid far) .* is not mounted'"
     refused '/home/user/far is not mounted' as_user ssictl resume "$(pid far)"
     test -z "$(ls /home/user/far)"
     as_user sshfs n2:/tmp /home/user/far
-    as_user ssictl resume "$(pid far)"
+    # ssid itself may still be trying.
+    as_user ssictl resume "$(pid far)" || soon test -e "/proc/$(pid far)"
     kill "$(pid far)"
 }
 

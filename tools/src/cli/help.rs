@@ -14,7 +14,7 @@ pub(super) const EXAMPLES: &str = include_str!("examples.txt");
 pub(super) const GROUPS: [(&str, &str); 9] = [
     (
         "Reboot, and keep the programs",
-        "status, reboot, cluster reboot, check, drain, cordon, uncordon, attach",
+        "status, reboot, cluster reboot, selftest, check, drain, cordon, uncordon, attach",
     ),
     (
         "See and move processes",

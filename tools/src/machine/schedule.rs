@@ -15,11 +15,13 @@ use unum_api::reboot::BootFate;
 
 use super::harm::{Harm, line};
 use super::{UNIT, run};
-use crate::fail::Fail;
+use crate::fail::{Fail, printable};
 use crate::out;
 
 /// Has the notice for `all`, and under his UID that for each user with programs at risk.
 const NOTICES: &str = "/run/unum-reboot";
+/// The file in it that says why the last reboot has not happened.
+const GIVEN_UP: &str = "given-up";
 /// systemd has this file while the timer exists.
 const WAITING: &str = "/run/systemd/transient/unum-reboot.timer";
 
@@ -47,6 +49,13 @@ pub(super) fn parse(time: &str) -> Result<u64, Fail> {
             "write it like 03:00, 'Sun 03:00' or '2030-01-31 03:00'",
         )
     })
+}
+
+/// Makes an empty directory for the notices.
+fn make_directory() -> io::Result<()> {
+    forget();
+    fs::create_dir(NOTICES)?;
+    fs::set_permissions(NOTICES, fs::Permissions::from_mode(0o755))
 }
 
 fn write_notice(name: &str, owner: Option<u32>, text: &str) -> io::Result<()> {
@@ -90,10 +99,8 @@ pub(super) fn announce(at: u64, if_needed: bool, harm: &Harm) -> Result<(), Fail
             *text = format!("{text}\n{}", line(item, true));
         }
     }
-    forget();
     let write = || {
-        fs::create_dir(NOTICES)?;
-        fs::set_permissions(NOTICES, fs::Permissions::from_mode(0o755))?;
+        make_directory()?;
         write_notice("all", None, &all)?;
         of_users.iter().try_for_each(|(uid, text)| {
             write_to_terminal(*uid, text);
@@ -109,6 +116,18 @@ pub(crate) fn notice() -> Option<String> {
     fs::symlink_metadata(WAITING).ok()?;
     let read = |name: &str| fs::read_to_string(Path::new(NOTICES).join(name)).ok();
     read(&rustix::process::getuid().as_raw().to_string()).or_else(|| read("all"))
+}
+
+/// Notes why the transient unit has not rebooted the machine. Nobody may be watching it.
+pub(super) fn give_up(why: &str) {
+    let time = run(Command::new("date").arg("+%a %F %R %Z")).unwrap_or_default();
+    let text = format!("the reboot of {time} was given up: {why}; see `journalctl -u {UNIT}`");
+    let _ = make_directory().and_then(|()| write_notice(GIVEN_UP, None, &printable(&text)));
+}
+
+/// That note, until the next reboot begins or is planned.
+pub(crate) fn given_up() -> Option<String> {
+    fs::read_to_string(Path::new(NOTICES).join(GIVEN_UP)).ok()
 }
 
 /// Removes the notices.

@@ -28,6 +28,8 @@ struct State {
     delays_logins: bool,
     /// How many wait for the service manager of the machine.
     in_systemd: usize,
+    /// Why the last attempt for each image has failed.
+    failures: BTreeMap<String, String>,
 }
 
 /// It is open unless images are awaited.
@@ -92,6 +94,15 @@ impl Barrier {
         if !is_awaited && state.awaited.remove(id) && state.awaited.is_empty() {
             self.changed.notify_all();
         }
+    }
+
+    pub(super) fn note_failure(&self, id: &str, why: String) {
+        lock(&self.state).failures.insert(id.to_owned(), why);
+    }
+
+    /// Why the last attempt for an image has failed, if one has.
+    pub(super) fn failure(&self, id: &str) -> Option<String> {
+        lock(&self.state).failures.get(id).cloned()
     }
 
     /// A program is built. If an attempt has begun for it, this blocks until the barrier opens or `pulse` fails.

@@ -92,8 +92,10 @@ fn item_of(report: &Progress) -> Option<BootItem> {
     })
 }
 
-fn waiting(head: &Head) -> BootItem {
-    let text = match head.trouble.as_str() {
+/// `failure` is that of the last attempt to resume it.
+fn waiting(head: &Head, failure: Option<String>) -> BootItem {
+    let failure = failure.filter(|_| head.trouble.is_empty());
+    let text = match failure.as_deref().unwrap_or(&head.trouble) {
         "" => format!("{}: it is being resumed", head.comm),
         MAY_HAVE_RUN => format!("{}: its resume was cut off, and {MAY_HAVE_RUN}", head.comm),
         why => format!("{}: {why}; then run `ssictl resume {}`", head.comm, head.id),
@@ -249,7 +251,11 @@ impl Images {
             report.told.insert(user.uid);
             self.save_report(&report);
         }
-        items.extend(parked.iter().map(|head| waiting(head)));
+        items.extend(
+            parked
+                .iter()
+                .map(|head| waiting(head, self.barrier.failure(&head.id))),
+        );
         LastBootReply {
             stopped_ms: Some(report.stopped_ms).filter(|ms| *ms != 0),
             items,

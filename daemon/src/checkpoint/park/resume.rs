@@ -19,6 +19,8 @@ use crate::base::turns::Turns;
 use crate::base::user::User;
 use crate::base::{command, user_records};
 use crate::checkpoint::connections::open_gate;
+use crate::checkpoint::error::{Result, declined};
+use crate::checkpoint::store::Claim;
 use crate::checkpoint::units::Units;
 use crate::checkpoint::{Images, hooks, lock, on_thread};
 use crate::this_node::blocking;
@@ -36,6 +38,8 @@ const GAINED_S: usize = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The pause before another attempt.
 const AGAIN: Duration = Duration::from_secs(5);
+/// How long a start waits for another one of the same image.
+const ATTEMPT_IN: Duration = Duration::from_secs(90);
 /// Ends when systemd starts nothing but what waits for the resume. A program may need the machine's database at once.
 const AWAIT_SERVICES: &str = r#"while systemctl list-jobs | grep -v ssid-resume | grep -q "start *running"; do sleep 1; done"#;
 const SERVICES_IN_S: &str = "40";
@@ -118,6 +122,24 @@ impl Images {
         }
     }
 
+    /// Claims an image for a start. If it is parked, an attempt of this daemon may be under way, and the claim waits for that. Blocks.
+    pub(in crate::checkpoint) fn claim_to_resume(&self, head: &Head) -> Result<Claim> {
+        let is_parked = |head: &Head| head.purpose() == Purpose::Parked;
+        let until = Instant::now() + ATTEMPT_IN;
+        loop {
+            let claimed = self.store.claim(&head.id, head.uid, false);
+            if is_parked(head) && !self.store.head(&head.id).is_some_and(|now| is_parked(&now)) {
+                return Err(declined(
+                    "image-busy",
+                    "it has just been resumed or removed",
+                ));
+            } else if claimed.is_ok() || !is_parked(head) || Instant::now() > until {
+                return claimed;
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+    }
+
     async fn resume(self: Arc<Self>, head: Arc<Head>, turns: [Arc<Turns>; 2]) {
         let mut left = RESUME_IN;
         let failure = loop {
@@ -151,6 +173,7 @@ impl Images {
             {
                 return;
             }
+            self.barrier.note_failure(&head.id, failure.to_string());
             // The time of other programs does not count.
             left = left.saturating_sub(began.elapsed() + AGAIN);
             if !lacks_quorum && (left.is_zero() || failure.declined_as() == Some("image-damaged")) {
