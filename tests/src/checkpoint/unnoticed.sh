@@ -40,7 +40,12 @@ log_in_to_work() {
     types vim i 'before the reboot'
     echo -n 'before the reboot' >"$LOGS/typed"
     head -c 3M /dev/urandom >"$LOGS/data"
-    window rsync "rsync --bwlimit=2 --progress $LOGS/data n1:$LOGS/data" '%'
+    # The line is slow until the last reboot is over.
+    install /dev/stdin "$LOGS/slow-ssh" <<END
+#!/bin/sh
+{ until [ -e $LOGS/hurry ]; do dd bs=2k count=1 status=none; sleep 1; done; cat; } | ssh "\$@"
+END
+    window rsync "rsync -e $LOGS/slow-ssh --blocking-io --progress $LOGS/data n1:$LOGS/data" '%'
     outside forwarded 127.0.0.1 7200
     talks forwarded
 }
@@ -85,7 +90,8 @@ log_out() {
     types idle exit Enter
     soon shows idle 'has ended with 0'
     soon as_user ssh n1 "! loginctl show-session ${session#*-}"
-    for _ in {1..6}; do soon shows rsync 'has ended' && break; done
+    touch "$LOGS/hurry"
+    soon shows rsync 'has ended'
     shows rsync 'has ended with 0'
     as_user ssh n1 cat "$LOGS/data" | cmp - "$LOGS/data"
 }
