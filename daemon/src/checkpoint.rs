@@ -157,6 +157,9 @@ impl Images {
         })
         .await;
         tokio::task::spawn_blocking(hooks::resume_interrupted);
+        if self.store.settings.park_at_shutdown {
+            units::ordering::start(self.units.clone());
+        }
         tokio::join!(
             self.resume_after_boot(),
             self.tend_ids(),

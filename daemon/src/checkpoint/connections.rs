@@ -22,9 +22,8 @@ use crate::base::command;
 use crate::base::config::Config;
 use crate::membership::local_state::Machine;
 use crate::module::gate;
-use crate::process::clients::Reached;
+use crate::process::clients::{Reached, listens};
 use crate::process::object::{Object, Protocol};
-use crate::process::tcp::{self, CONNECTING};
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
 /// The format of the file.
@@ -158,35 +157,38 @@ pub fn shut_gate_at_boot(config: &Config) {
     super::units::sessions::skip_ids(&store);
 }
 
-/// Those of these connections that lead to a process of this machine which is not among the parked `peers`. A boot ends them. One
-/// that is still being made has lost nothing, and tries again.
+/// Those of these connections that lead to a process of this machine which is not among the `peers` of a park. A boot ends them.
 pub(super) fn to_others(ends: &[ConnectionEnds], peers: &Reached) -> Vec<Object> {
-    let mut lost = Vec::from_iter(ends.iter().map(Connection::of));
-    lost.retain(|one| one.peer.ip().is_loopback() && !peers.contains(&(one.local, one.peer)));
-    if !lost.is_empty() {
-        let connecting = tcp::all().into_iter().filter(|one| one.state == CONNECTING);
-        let connecting = Reached::from_iter(connecting.map(|one| (one.own, one.peer)));
-        lost.retain(|one| !connecting.contains(&(one.local, one.peer)));
-    }
-    lost.iter().map(Connection::object).collect()
+    let is_lost = |Connection { local, peer }: &Connection| {
+        peer.ip().is_loopback() && !peers.contains(&(*local, *peer)) && !listens(peers, peer.port())
+    };
+    let lost = ends.iter().map(Connection::of).filter(is_lost);
+    lost.map(|one| one.object()).collect()
 }
 
-/// The connections of parked programs whose other ends were among the `peers` of a park, but are in no image. Such a peer has
-/// ended meanwhile, or was not stored.
-pub(super) fn without_peer(store: &Store, peers: &Reached) -> Vec<(Arc<Head>, Object)> {
-    let mut held = Vec::new();
-    for head in store.heads().into_iter().filter(|_| !peers.is_empty()) {
-        let waiting = Waiting::read(store, &head.id).into_iter();
-        held.extend(
-            waiting
-                .flat_map(|all| all.connections)
-                .map(|one| (Arc::clone(&head), one)),
-        );
+/// The local connections of the programs that were parked since this time, and whose other ends are in no image. One that a listener
+/// among the `peers` had not accepted is still being made, and tries again.
+pub(super) fn without_peer(
+    store: &Store,
+    peers: &Reached,
+    since_ms: u64,
+) -> Vec<(Arc<Head>, Object)> {
+    let (mut reached, mut local) = (Reached::new(), Vec::new());
+    for head in store.heads() {
+        let Some(waiting) = Waiting::read(store, &head.id) else {
+            continue;
+        };
+        reached.extend(waiting.connections.iter().map(|one| (one.peer, one.local)));
+        let is_new =
+            |one: &Connection| waiting.parked_ms >= since_ms && one.peer.ip().is_loopback();
+        let new = waiting.connections.iter().copied().filter(is_new);
+        local.extend(new.map(|one| (Arc::clone(&head), one)));
     }
-    let reached = Reached::from_iter(held.iter().map(|(_, one)| (one.peer, one.local)));
-    let is_lost = |ends| peers.contains(&ends) && !reached.contains(&ends);
-    held.retain(|(_, one)| is_lost((one.local, one.peer)));
-    let named = held.into_iter().map(|(head, one)| (head, one.object()));
+    local.retain(|(_, Connection { local, peer })| {
+        let ends = (*local, *peer);
+        !reached.contains(&ends) && (peers.contains(&ends) || !listens(peers, peer.port()))
+    });
+    let named = local.into_iter().map(|(head, one)| (head, one.object()));
     named.collect()
 }
 

@@ -24,8 +24,8 @@ pub(super) struct Order {
     /// In a park: its services, and the first processes of the programs in this image.
     pub units: Arc<[Unit]>,
     pub programs: Vec<u32>,
-    /// In a park: the local connections whose other ends are parked, too.
-    pub peers: Arc<Reached>,
+    /// The local connections whose other ends would be parked, too. A real park has none: it sees at its end which ones are.
+    pub peers: Option<Arc<Reached>>,
     /// The process that waits for this dry run, and whose connection so is no loss; 0 if there is none.
     pub asker: u32,
     /// Has the purpose, and the ID if there is one already.
@@ -43,7 +43,7 @@ impl Order {
             share: None,
             units: Arc::default(),
             programs: Vec::new(),
-            peers: Arc::default(),
+            peers: Some(Arc::default()),
             asker: 0,
             head: Head {
                 purpose: purpose.into(),

@@ -89,7 +89,8 @@ impl Recording<'_> {
         }
         self.noting
             .note(&summary, true, &mut self.writer, &mut self.detail)?;
-        for lost in connections::to_others(&outside, &self.order.peers) {
+        let peers = self.order.peers.iter();
+        for lost in peers.flat_map(|peers| connections::to_others(&outside, peers)) {
             self.plan.about("descriptors").leave_open(lost);
         }
         if self.plan.intent.returns {

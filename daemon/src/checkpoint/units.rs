@@ -8,6 +8,7 @@ pub(super) mod confinement;
 pub(super) mod enter;
 pub(super) mod leave;
 mod markers;
+pub(super) mod ordering;
 pub(super) mod reloads;
 mod runtime;
 pub(super) mod sessions;
@@ -61,6 +62,9 @@ pub(super) struct Unit {
     pub transient: String,
     /// Whether the boot starts it. See [`markers`].
     pub starts_at_boot: bool,
+    /// Whether a shutdown stops it before the park. See [`ordering`].
+    #[serde(skip)]
+    pub stops_early: bool,
     /// See [`confinement`].
     pub is_hardened: bool,
     /// The places at which only its processes have a mount.

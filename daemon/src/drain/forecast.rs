@@ -159,7 +159,7 @@ pub(crate) async fn of_park(
                 None => find_among(roster.programs.clone(), about.pid, || None),
             };
             roster.leave_logins();
-            roster.asker = asker.unwrap_or(0);
+            roster.terms.asker = asker.unwrap_or(0);
             (Arc::new(roster), found)
         };
         let (roster, found) = blocking(look).await?;

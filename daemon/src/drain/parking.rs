@@ -161,9 +161,10 @@ async fn park(
     mut programs: Vec<Program>,
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    if plan.spare_asks {
-        Arc::make_mut(&mut roster).asker = plan.spare;
-    }
+    let terms = &mut Arc::make_mut(&mut roster).terms;
+    terms.asker = if plan.spare_asks { plan.spare } else { 0 };
+    terms.is_for_reboot = plan.until_boot;
+    terms.may_end = plan.until_boot && plan.end_unmovable && !plan.strict;
     let run_hooks = async |how: fn(&[u32]) -> Vec<(u32, String)>, roots: Vec<u32>| {
         let failures = blocking(inherited(move || how(&roots)))
             .await

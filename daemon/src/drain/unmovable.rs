@@ -2,13 +2,7 @@
 
 //! Processes that can go to no node or disk, and hold back the program that has started them, such as a job on a GPU in a tmux.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use ssi::proto::uapi::Reason;
-use tokio::time::{Instant, sleep};
 use unum_api::failure::{Cause, Failure, Refusal};
 
 use super::moves_of_drain::Moves;
@@ -17,7 +11,7 @@ use crate::checkpoint::Images;
 use crate::migration::companions::{Companions, MAX_OMITTED};
 use crate::migration::intent::Intent;
 use crate::placement::About;
-use crate::placement::reports::{ToCaller, send_all, stays, warns};
+use crate::placement::reports::{ToCaller, ending, send_all, stays, warns_user};
 use crate::process::programs::Program;
 use crate::process::{job, mounts, proc};
 use crate::this_node::blocking;
@@ -25,9 +19,6 @@ use crate::transport::messages::{Drained, Progress};
 
 /// Such processes of one program that are named or ended. It may start them again and again.
 const MAX_FOUND: usize = MAX_OMITTED;
-/// Longest wait after each of SIGTERM and SIGKILL.
-const ENDED_IN: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(100);
 
 const GPUS: [&str; 4] = ["/dev/nvidia", "/dev/dri/", "/dev/kfd", "/dev/accel/"];
 const PODMAN: [&str; 6] = [
@@ -99,42 +90,8 @@ impl Unmovable {
 
     /// The warning that it is ended together with its descendants. Blocks.
     fn loss(&self, verb: &str) -> Progress {
-        let name = |pid| format!("{pid} {}", proc::comm(pid).escape_debug());
-        let family = proc::family(self.top);
-        let mut names = Vec::from_iter(family.iter().copied().take(MAX_FOUND).map(name));
-        names.extend(family.get(MAX_FOUND).map(|_| "and more".to_owned()));
-        let loss = format!("the drain {verb} {}", names.join(", "));
-        Progress {
-            warning: format!("{loss}, because of {}", self.refusal),
-            loss,
-            uid: proc::uids(self.top).first().copied(),
-            ends: Some(self.top),
-            ..Progress::default()
-        }
+        ending(self.top, verb, &self.refusal)
     }
-}
-
-/// Ends processes and their descendants. Returns whether they are gone.
-async fn end(pids: &[u32]) -> bool {
-    let mut left = Vec::from_iter(pids.iter().map(|pid| (*pid, proc::started(*pid))));
-    for signals in [&[Signal::SIGTERM, Signal::SIGCONT][..], &[Signal::SIGKILL]] {
-        let all = BTreeSet::from_iter(left.iter().flat_map(|one| proc::family(one.0)));
-        left = all
-            .into_iter()
-            .map(|pid| (pid, proc::started(pid)))
-            .collect();
-        for (pid, _) in &left {
-            for signal in signals {
-                let _ = kill(Pid::from_raw(pid.cast_signed()), *signal);
-            }
-        }
-        let until = Instant::now() + ENDED_IN;
-        while !left.is_empty() && Instant::now() < until {
-            sleep(PAUSE).await;
-            left.retain(|(pid, started)| proc::is_alive(*pid) && proc::started(*pid) == *started);
-        }
-    }
-    left.is_empty()
 }
 
 /// Where a drain takes programs.
@@ -238,7 +195,7 @@ impl Destination<'_> {
             if plan.until_boot {
                 job::end_waiters(one.pid, one.top);
             }
-            let is_gone = end(&family).await;
+            let is_gone = job::end(&family).await;
             send_all(to, [report]).await;
             if !is_gone {
                 return;
@@ -307,9 +264,8 @@ fn foretell(program: Program, all: &[Unmovable], rest: Option<Drained>) -> Vec<P
     let has_rest = first.top != program.pid;
     if let Some(report) = rest {
         let (pid, comm) = (program.pid, program.comm.escape_debug());
-        let doubt = warns(format!(
-            "what the rest of {pid} {comm} loses shows only then"
-        ));
+        let doubt = format!("what the rest of {pid} {comm} loses shows only when that has ended");
+        let doubt = warns_user(program.uid, doubt);
         return all
             .iter()
             .map(|one| one.loss("would end"))

@@ -14,6 +14,7 @@ use unum_api::failure::Failure;
 
 use super::Placement;
 use crate::base::priority::urgent;
+use crate::migration::companions::MAX_OMITTED;
 use crate::migration::plan::memory;
 use crate::migration::progress::{LOOK_EVERY, Meter, Size};
 use crate::process::proc;
@@ -159,6 +160,22 @@ pub(crate) fn stays_in_unit((program, cgroup): (Program, String)) -> Drained {
         None => format!("it runs in {cgroup}, which no drain moves"),
     };
     stays(program, &why)
+}
+
+/// The warning that the process `top` is ended together with its descendants. Blocks.
+pub(crate) fn ending(top: u32, verb: &str, cause: &impl std::fmt::Display) -> Progress {
+    let name = |pid| format!("{pid} {}", proc::comm(pid).escape_debug());
+    let family = proc::family(top);
+    let mut names = Vec::from_iter(family.iter().copied().take(MAX_OMITTED).map(name));
+    names.extend(family.get(MAX_OMITTED).map(|_| "and more".to_owned()));
+    let loss = format!("the drain {verb} {}", names.join(", "));
+    Progress {
+        warning: format!("{loss}, because of {cause}"),
+        loss,
+        uid: proc::uids(top).first().copied(),
+        ends: Some(top),
+        ..Progress::default()
+    }
 }
 
 pub(crate) fn warns(warning: String) -> Progress {

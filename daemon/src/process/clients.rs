@@ -3,7 +3,7 @@
 //! Tells who has the other ends of TCP connections. Blocks.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use super::service::Service;
 use super::tcp::{self, ESTABLISHED, LISTENING, Socket};
@@ -18,12 +18,30 @@ fn sockets_of(pid: u32) -> impl Iterator<Item = u64> {
     open.filter_map(|file| file.name.starts_with(b"socket:").then_some(file.ino))
 }
 
+/// What stands in [`Reached`] for all connections to a port on which one of the processes listens.
+fn to_listener(port: u16) -> (SocketAddr, SocketAddr) {
+    (
+        (Ipv4Addr::UNSPECIFIED, 0).into(),
+        (Ipv4Addr::UNSPECIFIED, port).into(),
+    )
+}
+
+/// Whether one of these processes listens on a port. It also has the connections that it has yet to accept.
+pub fn listens(reached: &Reached, port: u16) -> bool {
+    reached.contains(&to_listener(port))
+}
+
 /// The connections that lead to these processes.
 pub fn reaching(pids: impl Iterator<Item = u32>) -> Reached {
-    let local = tcp::all()
-        .into_iter()
-        .filter(|one| one.peer.ip().is_loopback());
-    let local = HashMap::<_, _>::from_iter(local.map(|one| (one.ino, (one.peer, one.own))));
+    let local = tcp::all().into_iter().filter_map(|one| match one.state {
+        LISTENING => Some((one.ino, to_listener(one.own.port()))),
+        _ => one
+            .peer
+            .ip()
+            .is_loopback()
+            .then_some((one.ino, (one.peer, one.own))),
+    });
+    let local = HashMap::<_, _>::from_iter(local);
     let sockets = pids.take_while(|_| !local.is_empty()).flat_map(sockets_of);
     sockets.filter_map(|ino| local.get(&ino).copied()).collect()
 }

@@ -2,8 +2,12 @@
 
 //! The job to which a process belongs: the scripts that wait for it, and would go on with their next steps if it were ended.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::time::{Instant, sleep};
 
 use super::idle_login::SHELLS;
 use super::proc;
@@ -13,6 +17,9 @@ use super::stat::Stat;
 pub const LAUNCHERS: [&str; 5] = ["sudo", "su", "runuser", "script", "setsid"];
 /// How many generations a job may have.
 const MAX_DEPTH: usize = 256;
+/// Longest wait after each of SIGTERM and SIGKILL.
+const ENDED_IN: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether `parent` is a shell with job control, and has started `child` as a job. Unlike a script, it ignores Ctrl-Z.
 fn controls(parent: &Stat, child: &Stat) -> bool {
@@ -68,4 +75,25 @@ pub fn kill_together(pids: &[u32]) {
     for how in [Signal::SIGSTOP, Signal::SIGKILL] {
         pids.iter().for_each(|one| signal(*one, how));
     }
+}
+
+/// Ends processes and their descendants. Returns whether they are gone.
+pub async fn end(pids: &[u32]) -> bool {
+    let mut left = Vec::from_iter(pids.iter().map(|pid| (*pid, proc::started(*pid))));
+    for signals in [&[Signal::SIGTERM, Signal::SIGCONT][..], &[Signal::SIGKILL]] {
+        let all = BTreeSet::from_iter(left.iter().flat_map(|one| proc::family(one.0)));
+        left = all
+            .into_iter()
+            .map(|pid| (pid, proc::started(pid)))
+            .collect();
+        for (pid, _) in &left {
+            signals.iter().for_each(|how| signal(*pid, *how));
+        }
+        let until = Instant::now() + ENDED_IN;
+        while !left.is_empty() && Instant::now() < until {
+            sleep(PAUSE).await;
+            left.retain(|(pid, started)| proc::is_alive(*pid) && proc::started(*pid) == *started);
+        }
+    }
+    left.is_empty()
 }

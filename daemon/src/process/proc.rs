@@ -161,7 +161,11 @@ pub fn mentioned_paths(pids: &[u32], files: &'static [&'static str]) -> BTreeSet
     let mut all = BTreeSet::new();
     // The others of a tree that hangs would each take as long.
     for text in pids.iter().map_while(|pid| read_soon(*pid, files)) {
-        let words = text.split(|byte| b"\0= ".contains(byte));
+        // A shell passes on where it has been.
+        let entries = text
+            .split(|byte| *byte == 0)
+            .filter(|entry| !entry.starts_with(b"OLDPWD="));
+        let words = entries.flat_map(|entry| entry.split(|byte| b"= ".contains(byte)));
         all.extend(
             words
                 .filter(|word| word.starts_with(b"/"))

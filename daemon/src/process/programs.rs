@@ -21,7 +21,7 @@ const OF_USERS: &str = "/user.slice/";
 /// Where systemd has the services of the machine, some of which run as ordinary users.
 const OF_SYSTEM: &str = "/system.slice/";
 /// Where systemd has the files of those that `systemd-run` has made.
-const TRANSIENT: &str = "/run/systemd/transient";
+pub const TRANSIENT: &str = "/run/systemd/transient";
 /// Those of them that run jobs of users, guests, or the logins of a machine without pam_systemd.
 const WITH_PROGRAMS: [&str; 4] = ["ssh.service", "cron.service", "atd.service", "ssid.service"];
 /// The processes of a login, which mean nothing on another machine. Root runs them, or one that root runs has started them.

@@ -8,8 +8,6 @@ use std::net::{IpAddr, SocketAddr};
 /// Values of [`Socket::state`].
 pub const ESTABLISHED: u8 = 0x01;
 /// See [`ESTABLISHED`].
-pub const CONNECTING: u8 = 0x02;
-/// See [`ESTABLISHED`].
 pub const LISTENING: u8 = 0x0A;
 
 /// A socket that has a file. An IPv4 address that is mapped into IPv6 counts as that IPv4 address.

@@ -3,7 +3,7 @@
 """`serve PORT` echoes. `ADDRESS PORT` sends numbered blocks ahead, checks their echo, and prints the count or the error.
 
 `ask PORT` shuts its connection down for writing, and waits for an answer that never comes.
-`busy PORT` is like `serve`, but its queue of connections is full until it gets SIGUSR1.
+`busy PORT` is like `serve`, but has room for one connection, and accepts none until it gets SIGUSR1.
 """
 
 import errno
@@ -28,10 +28,9 @@ def echo(link):
 
 def serve(port, is_busy=False):
     server = socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True, backlog=0 if is_busy else None)
-    own = is_busy and socket.create_connection(("127.0.0.1", port))
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
     print("listens", flush=True)
-    if own:
+    if is_busy:
         signal.sigwait([signal.SIGUSR1])
     while True:
         threading.Thread(target=echo, args=(server.accept()[0],)).start()

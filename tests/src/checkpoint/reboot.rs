@@ -23,6 +23,7 @@ pub(super) fn tests() -> Vec<Test> {
         single("reboot-unfit", "unfit_jobs"),
         single("reboot-peers", "unfinished_peers"),
         single("reboot-asked", "asked_in_tmux"),
+        single("reboot-unforeseen", "unforeseen_job"),
         single("reboot-fuse", "on_fuse"),
         Test::new("reboot-together", together).on(Leg::Single),
         Test::new("reboot-loopback", loopback).on(Leg::Single),

@@ -150,17 +150,34 @@ unfinished_peers() {
     add_bob
     start server "exec python3 $TALK busy 7101" 1700
     soon says server listens
+    start queued "exec python3 $TALK 127.0.0.1 7101"
+    soon bash -c 'ss -Ht state established | grep -q :7101'
     start early "exec python3 $TALK 127.0.0.1 7101"
     soon bash -c 'ss -Ht state syn-sent | grep -q :7101'
     park
     ssictl resume --parked
     kill -USR1 "$(pid server)"
-    talks early
+    talks queued early
     mknod -m 622 /dev/nvidia9 c 1 11
     trap 'rm /dev/nvidia9' EXIT
     start unfit "exec python3 $TALK 127.0.0.1 7101 3>/dev/nvidia9"
     talks unfit
     ssictl drain --park 2>&1 | tee /dev/stderr | grep -c "^warning: $(pid server) .* loses .*127.0.0.1" | grep -x 1
+    end_all
+}
+
+# Only the park itself finds that a job has a pidfd of a process that stays. That costs neither its tmux nor the client of that.
+unforeseen_job() {
+    local tmux=(user tmux -L unforeseen)
+    "${tmux[@]}" new -d 'exec sleep 5001' \; neww "python3 -c 'import os, signal; os.pidfd_open(1); open(\"$LOGS/holds\", \"w\"); signal.pause()'; touch $LOGS/next"
+    start waits "exec ${tmux[*]:1} wait-for never"
+    soon test -e $LOGS/holds
+    ssictl reboot --dry-run | tee /dev/stderr | grep 'would end: .* python3, because of .*pidfd'
+    ssictl drain --park --until-boot --end-unmovable 2>&1 | tee /dev/stderr | grep -c 'has ended\|loses\|stays:' | grep -x 1
+    ssictl resume --parked
+    kill -0 "$(pid waits)"
+    pgrep -fx 'sleep 5001'
+    test ! -e $LOGS/next
     end_all
 }
 
@@ -371,21 +388,22 @@ on_fuse() {
     start open "exec >>$far/work/open 2>&1 3<$far/work/input; while sleep 1; do echo \$((n += 1)); done"
     start inside "cd $far; while sleep 1; do echo x >>inside; done"
     start later "exec sh -c 'while sleep 1; do echo x >>\$0/later; done' $far"
+    start told "OUT=$far exec sh -c 'while sleep 1; do echo x >>\$OUT/told; done'"
     ln -sf /var/tmp/reboot.files/work/open "$LOGS/open.log"
     talks open
     soon test -s /var/tmp/reboot.files/later -a -s /var/tmp/reboot.files/inside
     refused "$far/work/" user ssictl checkpoint "$(pid open)"
-    ssictl drain --park --dry-run 2>&1 | grep -c "waits until its user mounts $far again" | grep -x 3
+    ssictl drain --park --dry-run 2>&1 | grep -c "waits until its user mounts $far again" | grep -x 4
     refused 'sshfs (user 1000) stays' ssictl drain --park
     soon umount $far
-    for name in open inside later; do refused "$far is not mounted" user ssictl resume "$(pid $name)"; done
+    for name in open inside later told; do refused "$far is not mounted" user ssictl resume "$(pid $name)"; done
     test -z "$(ls $far)"
     echo other >/var/tmp/reboot.files/work/input
     rm /var/tmp/reboot.files/inside
     mount_it
     refused "$far/work/input has changed" user ssictl resume "$(pid open)"
     user tee $far/work/input <<<input
-    for name in open inside later; do user ssictl resume "$(pid $name)"; done
+    for name in open inside later told; do user ssictl resume "$(pid $name)"; done
     talks open
     awk '$1 != NR { exit 1 }' "$LOGS/open.log"
     soon test -s /var/tmp/reboot.files/inside

@@ -103,7 +103,7 @@ start_units() {
     for name in user system at cron boot; do counting $name >"$LOGS/$name.sh"; done
     systemctl start user@1000
     as_user systemd-run --user --unit job -p MemoryMax=90M -p Restart=always -p "ExecStopPost=touch $LOGS/stopped" sh "$LOGS/user.sh"
-    systemd-run --uid user -p MemoryMax=80M -p RuntimeDirectory=job -p PrivateTmp=yes -p ProtectSystem=full -p PrivateDevices=yes \
+    systemd-run --unit confined --uid user -p MemoryMax=80M -p RuntimeDirectory=job -p PrivateTmp=yes -p ProtectSystem=full -p PrivateDevices=yes \
         -p PermissionsStartOnly=yes -p MemoryDenyWriteExecute=yes -p IPAddressDeny=any sh -c "echo kept | tee /run/job/file >/tmp/private; exec sh $LOGS/system.sh"
     as_user systemd-run --user --unit timed -p RuntimeMaxSec=1d -p Restart=always -p "ExecStopPost=touch $LOGS/stopped" sleep 5006
     as_user at now <<<"sh $LOGS/at.sh"
@@ -111,6 +111,7 @@ start_units() {
 @reboot flock -n $LOGS/boot.lock sh $LOGS/boot.sh
 * * * * * flock -n $LOGS/cron.lock sh $LOGS/cron.sh"
     talks user system at cron
+    soon bash -c 'systemctl show -P Before confined | grep -q ssid-detach'
     systemd-run --unit of-root sleep 5007
     ssictl reboot --dry-run | tee "$LOGS/said" >&2
     grep '^note: .* sleep in of-root.service would end' "$LOGS/said"

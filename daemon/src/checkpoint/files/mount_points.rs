@@ -56,7 +56,7 @@ pub(in crate::checkpoint) fn own_fuse(request: &Prepare) -> Result<Vec<PathBuf>>
         .collect())
 }
 
-/// The paths on FUSE among the arguments of these processes. No boot mounts those again, and a job may open its files only later.
+/// The paths on FUSE in the arguments and the environment of these processes. No boot mounts those again, and a job may open its files only later.
 pub(in crate::checkpoint) fn mentioned_on_fuse(
     all: &[Mounted],
     pids: &std::collections::BTreeSet<u32>,
@@ -69,7 +69,7 @@ pub(in crate::checkpoint) fn mentioned_on_fuse(
             .iter()
             .any(|one| proc::path(path).starts_with(one.place()))
     };
-    let mentioned = proc::mentioned_paths(&pids, &["cmdline"]);
+    let mentioned = proc::mentioned_paths(&pids, proc::TOLD);
     mentioned.into_iter().filter(is_on_it).collect()
 }
 

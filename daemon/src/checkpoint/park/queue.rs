@@ -8,6 +8,7 @@
 //! twice the share when all users with smaller ones are done, and so on until he may take all that is left.
 
 mod end;
+mod failures;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,10 +21,10 @@ use tokio::time::{sleep, timeout};
 use unum_api::failure::Failure;
 use unum_api::subordinate::charged;
 
-use super::forecast::grouped;
 use super::roster::Roster;
 use super::temporary::Files;
 use super::{ALONE_FOR, REPORT_EVERY, new_turns};
+use crate::base::clock::now_ms;
 use crate::base::priority::like_caller;
 use crate::base::turns::{Turn, Turns};
 use crate::base::user::User;
@@ -35,7 +36,7 @@ use crate::checkpoint::units::{Unit, leave};
 use crate::checkpoint::{Images, lock, on_thread, wait};
 use crate::migration::logins;
 use crate::migration::plan::parking_room::Size;
-use crate::placement::reports::{ToCaller, notes, send_all, stays, stays_for, warns, warns_user};
+use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns, warns_user};
 use crate::process::bonds::Tables;
 use crate::process::clients::Reached;
 use crate::process::proc;
@@ -74,6 +75,7 @@ struct Park {
     roster: Arc<Roster>,
     units: Arc<[Unit]>,
     peers: Arc<Reached>,
+    began_ms: u64,
     /// The programs that are [`wrappers`](crate::process::wrappers).
     wrappers: BTreeSet<u32>,
     turns: Turns,
@@ -96,6 +98,8 @@ struct State {
     progressed: Instant,
     /// The programs that are stored, and wait for the others. Without this list, each ends at once.
     frozen: Option<Vec<Stored>>,
+    /// The wrappers of cron and atd that are not stored.
+    schedulers: Vec<u32>,
 }
 
 /// The image of a convoy.
@@ -229,6 +233,7 @@ impl Park {
             roster,
             units,
             peers: Arc::new(peers),
+            began_ms: now_ms(),
             wrappers,
             turns: new_turns(),
             large: Turns::new(1, ALONE_FOR),
@@ -240,6 +245,7 @@ impl Park {
                 stored_bytes: 0,
                 progressed: Instant::now(),
                 frozen: waits.then(Vec::new),
+                schedulers: Vec::new(),
             }),
         }
     }
@@ -403,54 +409,13 @@ impl Park {
     /// Parks programs in one image, or else in several.
     async fn convoy(self: Arc<Self>, convoy: Vec<Program>, files: String) {
         let mut due = VecDeque::from([convoy]);
+        let mut ended = 0;
         while let Some(convoy) = due.pop_front() {
-            let has_wrapper = convoy.iter().any(|one| self.wrappers.contains(&one.pid));
             match self.store(&convoy, &files).await {
-                Err(e) if has_wrapper => due.extend(self.unwrap(convoy, &e.0).await),
-                Err(e) if convoy.len() > 1 => {
-                    tracing::warn!(
-                        pid = convoy[0].pid,
-                        "programs that belong together are parked apart: {}",
-                        e.0
-                    );
-                    due.extend(self.split(convoy).await);
-                }
+                Err(e) => due.extend(self.after_failure(convoy, e, &mut ended).await),
                 Ok(taken) if taken.frozen.is_some() => self.freeze(Stored { convoy, taken }).await,
                 result => self.report(convoy, result).await,
             }
-        }
-    }
-
-    /// The convoys of the programs that are left when a convoy has failed, and gives up its wrappers.
-    async fn unwrap(&self, convoy: Vec<Program>, failure: &Failure) -> Vec<Vec<Program>> {
-        let is_wrapper = |one: &Program| self.wrappers.contains(&one.pid);
-        let (wrappers, rest): (Vec<_>, Vec<_>) = convoy.into_iter().partition(is_wrapper);
-        for Program { pid, uid, comm, .. } in wrappers {
-            lock(&self.state).due.remove(&pid);
-            if proc::is_alive(pid) {
-                let text = format!("{pid} {comm} of user {uid} is not kept: {failure}");
-                tracing::info!("{text}");
-                send_all(&self.to, [notes(text)]).await;
-            }
-        }
-        let tables = Arc::clone(&self.tables);
-        let programs = rest.clone();
-        let parts = self.step(move |images| Ok(images.convoys(&tables, programs)));
-        parts
-            .await
-            .unwrap_or_else(|_| rest.into_iter().map(|one| vec![one]).collect())
-    }
-
-    /// The parts of a convoy that has failed. System V objects also join programs that share none, so those are parted first.
-    async fn split(&self, convoy: Vec<Program>) -> Vec<Vec<Program>> {
-        let tables = Arc::clone(&self.tables);
-        let programs = convoy.clone();
-        match self
-            .step(move |_| Ok(grouped(&tables, programs, &BTreeSet::new())))
-            .await
-        {
-            Ok(parts) if parts.len() > 1 => parts,
-            _ => convoy.into_iter().map(|program| vec![program]).collect(),
         }
     }
 
@@ -477,8 +442,9 @@ impl Park {
                 .collect();
             let mut order = Order::new(roots, self.caller, Purpose::Parked);
             (order.units, order.programs) = (Arc::clone(&self.units), programs);
-            (order.peers, order.is_dry) = (Arc::clone(&self.peers), self.is_dry);
-            order.asker = self.roster.asker;
+            order.peers = self.is_dry.then(|| Arc::clone(&self.peers));
+            order.is_dry = self.is_dry;
+            order.asker = self.roster.terms.asker;
             // A dry run writes copies of files. That of a user stays within his quota, and out of the room for parking.
             let most = if share < self.room { share } else { u64::MAX };
             order.share = self.caller.is_admin.then_some(most);

@@ -11,6 +11,7 @@ use unum_api::failure::Failure;
 use unum_api::reboot::STARTS_ANEW;
 
 use self::services::{Fate, is_among, is_hosted};
+use crate::checkpoint::units::ordering::PARKER;
 use crate::checkpoint::units::{Role, Unit, confinement};
 use crate::checkpoint::{Images, hooks};
 use crate::placement::reports::{notes, stays, stays_for, warns_user};
@@ -25,6 +26,17 @@ const UNKNOWN: &str = "its unit cannot be kept: the module is that of 0.3.0, its
 /// The services whose jobs and logins are programs.
 const HOSTS: [&str; 3] = ["cron", "atd", "ssh"];
 
+/// What the request for a park adds to a roster.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Terms {
+    /// The process that waits for a dry run; 0 if there is none.
+    pub(crate) asker: u32,
+    /// Whether the machine comes back at once, so that people expect their logins to last.
+    pub(crate) is_for_reboot: bool,
+    /// Whether all that is not parked ends anyway, so that a job may be ended for the rest of its program.
+    pub(crate) may_end: bool,
+}
+
 /// The programs of this machine, as a park sees them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Roster {
@@ -38,8 +50,7 @@ pub(crate) struct Roster {
     pub(crate) served: Reached,
     /// The jobs of root and of system accounts, which no park stores.
     of_system: Vec<Program>,
-    /// The process that waits for a dry run; 0 if there is none.
-    pub(crate) asker: u32,
+    pub(crate) terms: Terms,
     /// What is to be said if the program with this PID is parked.
     pub(super) remarks: BTreeMap<u32, Progress>,
 }
@@ -157,6 +168,14 @@ impl Roster {
                 Some(format!("it is part of {}, {advice}", unit.name))
             }
             Some(Fate::Kept(unit)) => {
+                if unit.stops_early && unit.main == pid {
+                    let advice = format!("use `ssictl reboot`, or give it Before={PARKER}");
+                    let text = format!(
+                        "a plain reboot stops {} before it can be parked: {advice}",
+                        unit.name
+                    );
+                    self.remarks.insert(pid, notes(text));
+                }
                 if unit.starts_at_boot && unit.main == pid {
                     let advice = "restart it to get their updates";
                     let text = format!("{} is kept with its old libraries: {advice}", unit.name);

@@ -12,7 +12,7 @@ use crate::checkpoint::take::Taken;
 use crate::checkpoint::units::leave;
 use crate::checkpoint::{Images, connections, lock};
 use crate::placement::reports::{send_all, warns_user};
-use crate::process::proc;
+use crate::process::{job, proc, wrappers};
 
 /// How often the images are checked, and stored again, before the programs end.
 const CONFIRMATIONS: usize = 3;
@@ -24,6 +24,18 @@ enum Last {
     End,
     /// The images of all programs have just been confirmed.
     EndConfirmed,
+}
+
+/// Kills those of these wrappers whose jobs are parked without them. atd would delete the output of a job that it sees end. Blocks.
+fn kill_schedulers(images: &Images, mut wrappers: Vec<u32>) {
+    let heads = images.store.heads();
+    let is_parked = |job| {
+        heads
+            .iter()
+            .any(|head| head.is_once() && head.ids.binary_search(&job).is_ok())
+    };
+    wrappers.retain(|pid| wrappers::child_of(*pid).is_some_and(is_parked));
+    job::kill_together(&wrappers);
 }
 
 impl Park {
@@ -69,7 +81,9 @@ impl Park {
         }
         if !self.is_dry {
             let (units, roster) = (Arc::clone(&self.units), Arc::clone(&self.roster));
+            let schedulers = lock(&self.state).schedulers.clone();
             let kill = move |images: &Images| {
+                kill_schedulers(images, schedulers);
                 let spared = roster.programs.iter().flat_map(|one| proc::family(one.pid));
                 leave::kill_spawners(&images.units, &images.store, &units, spared);
                 Ok(())
@@ -82,8 +96,9 @@ impl Park {
     }
 
     async fn warn_of_lost_peers(&self) {
-        let peers = Arc::clone(&self.peers);
-        let find = move |images: &Images| Ok(connections::without_peer(&images.store, &peers));
+        let (peers, began_ms) = (Arc::clone(&self.peers), self.began_ms);
+        let find =
+            move |images: &Images| Ok(connections::without_peer(&images.store, &peers, began_ms));
         for (head, lost) in self.step(find).await.unwrap_or_default() {
             let text = format!("{} {}: it loses {lost}", head.pid, head.comm.escape_debug());
             send_all(&self.to, [warns_user(head.uid, text)]).await;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::base::config::Checkpoints as Settings;
+use crate::checkpoint::units::ordering::PARKER;
 use crate::checkpoint::units::{Role, Unit, confinement};
 use crate::process::hold::{Manager, for_each_manager};
 use crate::process::programs::Program;
@@ -120,6 +121,10 @@ fn fate_of(file: &UnitFile, shown: &Properties, settings: &Settings, programs: &
     };
     if let Fate::Kept(unit) | Fate::Apart(unit, _) = &mut fate {
         (unit.main, unit.starts_at_boot) = (main, starts_at_boot);
+        unit.stops_early = service.user.is_none()
+            && unit.role == Role::Whole
+            && !starts_at_boot
+            && !shown.get("Before").contains(PARKER);
         unit.is_hardened =
             service.user.is_none() && unit.role != Role::Apart && confinement::is_hardened(shown);
     }
