@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use clap::{Args, Subcommand};
@@ -32,6 +32,7 @@ const UNIT: &str = "unum-reboot";
 /// systemd has this link while that unit runs.
 const RUNNING: &str = "/run/systemd/units/invocation:unum-reboot.service";
 pub(crate) const UNTESTED: &str = "the module has not passed its self-test: run `ssictl selftest`";
+const DAEMON_IN: Duration = Duration::from_secs(120);
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// `ssictl reboot`.
@@ -254,6 +255,7 @@ fn carry_out(socket: &Path, accept: Option<Accept>) -> Result<(), Fail> {
     let nodes = ask::once::<NodesReply>(socket, "Nodes", &json!({}));
     let mut own = nodes.into_iter().flat_map(|reply| reply.nodes);
     let uncordoned = own.find(|node| node.state == "self" && !node.cordoned);
+    let before = parked(socket)?;
     let mut harm = Harm::default();
     let done = harm
         .drain(socket, false, accept == Some(Accept::Losses))
@@ -268,14 +270,29 @@ fn carry_out(socket: &Path, accept: Option<Accept>) -> Result<(), Fail> {
             run(Command::new("systemctl").envs(plain).arg("reboot"))
         });
     done.map(drop).inspect_err(|_| {
-        if let Err(fail) = undo(socket, &harm.parked, uncordoned.map(|node| node.name)) {
+        if let Err(fail) = undo(socket, &before, uncordoned.map(|node| node.name)) {
             fail.report(false);
         }
     })
 }
 
-/// Resumes the programs with these PIDs, and brings back those that have left `node`.
-fn undo(socket: &Path, parked: &BTreeSet<u32>, node: Option<String>) -> Result<(), Fail> {
+/// The IDs of the parked images. It waits for a daemon that is starting again.
+fn parked(socket: &Path) -> Result<BTreeSet<String>, Fail> {
+    let began = Instant::now();
+    loop {
+        match checkpoint::all_images(socket) {
+            Err(_) if began.elapsed() < DAEMON_IN => sleep(Duration::from_secs(1)),
+            all => {
+                let parked = all?.into_iter().filter(|image| image.kind == "parked");
+                return Ok(parked.map(|image| image.id).collect());
+            }
+        }
+    }
+}
+
+/// Resumes the programs that were not parked `before`, also those that a dying daemon has not reported. Brings back those that have
+/// left `node`.
+fn undo(socket: &Path, before: &BTreeSet<String>, node: Option<String>) -> Result<(), Fail> {
     let this = env::current_exe().map_err(|e| Fail::other(&e))?;
     let ssictl = |arguments: &[&str]| match run(Command::new(&this)
         .arg("--socket")
@@ -285,10 +302,8 @@ fn undo(socket: &Path, parked: &BTreeSet<u32>, node: Option<String>) -> Result<(
         Ok(said) => out::note(&said),
         Err(fail) => out::note(fail.message()),
     };
-    for image in checkpoint::all_images(socket)? {
-        if image.kind == "parked" && parked.contains(&image.pid) {
-            ssictl(&["resume", &image.id]);
-        }
+    for id in parked(socket)?.difference(before) {
+        ssictl(&["resume", id]);
     }
     if let Some(name) = node {
         ssictl(&["node", "uncordon", &name, "--bring-back"]);

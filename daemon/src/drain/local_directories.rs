@@ -20,7 +20,7 @@ use crate::process::stat::Stat;
 use crate::transport::messages::Progress;
 
 /// The directories in `/` that have no such files, or for which a move has rules of its own.
-const OF_SYSTEM: [&str; 20] = [
+const OF_SYSTEM: [&str; 21] = [
     "bin",
     "boot",
     "dev",
@@ -37,6 +37,7 @@ const OF_SYSTEM: [&str; 20] = [
     "run",
     "sbin",
     "snap",
+    "ssi",
     "sys",
     "tmp",
     "usr",

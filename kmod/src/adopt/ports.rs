@@ -72,7 +72,7 @@ fn read(
         let ends = one.ends();
         // With `IP_FREEBIND`, bind(2) would accept the address of another machine.
         if !ends.are_here() && outside.get(&ends).is_none() {
-            return Err(EBADMSG);
+            return Err(EADDRNOTAVAIL);
         }
         if !has_own_port(&one) {
             ends.add_to(&mut connections)?;
@@ -106,7 +106,11 @@ pub(super) fn restore(
         None => (None, Connections::new()),
     };
     let states = settled.as_deref().unwrap_or(states);
-    let (connections, bound) = read(states, sockets.len(), &outside)?;
+    let (connections, bound) = read(states, sockets.len(), &outside).inspect_err(|e| {
+        if *e == EADDRNOTAVAIL {
+            root.progress.blame(b"an address that this machine lacks");
+        }
+    })?;
     if !bound.is_empty() {
         let first_refused = move || {
             let refused = bound.iter().find(|s| s.try_port(has_own_port(s)).is_err());

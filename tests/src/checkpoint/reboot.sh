@@ -84,13 +84,20 @@ both_directions() {
     soon says server listens
     outside client 192.0.2.1 7101
     outside client6 2001:db8::1 7101
+    start bound 'exec socat TCP-LISTEN:7102,bind=192.0.2.1,fork SYSTEM:"echo here"'
     talks four six client client6
     for _ in 1 2; do
         park
         sleep 3
         ssictl resume --parked
         talks four six client client6
+        ip netns exec outside socat -u TCP:192.0.2.1:7102 - | grep -x here
     done
+    park
+    ip address delete 192.0.2.1/24 dev inner
+    refused 'an address that this machine lacks' ssictl resume "$(pid bound)"
+    ip address add 192.0.2.1/24 dev inner
+    ssictl resume "$(pid bound)"
     end_all
 }
 

@@ -95,7 +95,14 @@ fn alone(cluster: &Cluster) -> Result<()> {
 fn in_cluster(cluster: &Cluster) -> Result<()> {
     installed_cluster(cluster)?;
     let new = update_kernel(cluster)?;
-    run(cluster, &[(N3, "serve_home"), (N1, "mount_home")])?;
+    run(
+        cluster,
+        &[
+            (N3, "serve_files"),
+            (N1, "mount_from_n3 /home /srv/work"),
+            (N2, "mount_from_n3 /srv/work"),
+        ],
+    )?;
     bring_browser(cluster)?;
     run(
         cluster,
@@ -109,7 +116,7 @@ fn in_cluster(cluster: &Cluster) -> Result<()> {
         ],
     )?;
     off(cluster, N1)?;
-    run(cluster, &[(N3, "talks job")])?;
+    run(cluster, &[(N3, "job_talks")])?;
     cluster.start_with_kernel(N1, packages::series(new))?;
     booted(cluster, N1)?;
     run(
@@ -119,7 +126,7 @@ fn in_cluster(cluster: &Cluster) -> Result<()> {
             (N2, "hub goes-on user; hub end user"),
             (
                 N1,
-                &format!("test $(uname -r) = {new}; talks job; check_database"),
+                &format!("test $(uname -r) = {new}; job_talks; check_database"),
             ),
             (N2, "log_out"),
         ],

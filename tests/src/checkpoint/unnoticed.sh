@@ -39,11 +39,11 @@ log_in_to_work() {
     window vim 'ssh -t n1 tmux new-session vim -u NONE notes' 'notes'
     types vim i 'before the reboot'
     echo -n 'before the reboot' >"$LOGS/typed"
-    head -c 3M /dev/urandom >"$LOGS/data"
+    head -c 12M /dev/urandom >"$LOGS/data"
     # The line is slow until the last reboot is over.
     install /dev/stdin "$LOGS/slow-ssh" <<END
-#!/bin/sh
-{ until [ -e $LOGS/hurry ]; do dd bs=2k count=1 status=none; sleep 1; done; cat; } | ssh "\$@"
+#!/bin/bash
+exec ssh "\$@" < <(until [ -e $LOGS/hurry ]; do dd bs=2k count=1 status=none; sleep 1; done; cat)
 END
     window rsync "rsync -e $LOGS/slow-ssh --blocking-io --progress $LOGS/data n1:$LOGS/data" '%'
     outside forwarded 127.0.0.1 7200
@@ -220,20 +220,27 @@ check_fuse() {
     kill "$(pid far)"
 }
 
-# Root of n1 makes homes there.
-serve_home() {
-    echo '/home n1(rw,sync,no_subtree_check,no_root_squash)' >/etc/exports
+# Root of n1 makes homes there. The people at n2 have other homes, but both nodes share /srv/work.
+serve_files() {
+    install -d -m 777 /srv/work
+    printf '%s\n' '/home n1(rw,sync,no_subtree_check,no_root_squash)' '/srv/work *(rw,sync,no_subtree_check,no_root_squash)' >/etc/exports
     systemctl enable --now nfs-server
     exportfs -r
 }
 
-mount_home() {
-    echo 'n3:/home /home nfs defaults 0 0' >>/etc/fstab
+mount_from_n3() {
+    for path; do
+        mkdir -p "$path"
+        echo "n3:$path $path nfs defaults 0 0" >>/etc/fstab
+        mount "$path"
+    done
     systemctl daemon-reload
-    mount /home
 }
 
+job_talks() { LOGS=/srv/work talks job; }
+
 start_job() {
+    local LOGS=/srv/work
     counting job >"$LOGS/job.sh"
     start job "cd $LOGS; exec sh job.sh"
     talks job

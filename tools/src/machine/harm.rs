@@ -2,7 +2,7 @@
 
 //! What a reboot of this machine costs, by user.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::ValueEnum;
@@ -24,8 +24,6 @@ pub(super) enum Accept {
 #[derive(Debug, Default)]
 pub(super) struct Harm {
     pub(super) items: Vec<BootItem>,
-    /// The PIDs of the programs that are parked.
-    pub(super) parked: BTreeSet<u32>,
     /// What is no harm, but good to know.
     notes: Vec<String>,
 }
@@ -70,8 +68,6 @@ impl Harm {
             _ if program.parked == Some(true) => (BootFate::Resumed, program.comm),
             _ => (BootFate::Moved, program.comm),
         };
-        self.parked
-            .extend((fate == BootFate::Resumed).then_some(program.pid));
         self.items.push(BootItem {
             uid: Some(program.uid),
             pid: Some(program.pid),

@@ -231,7 +231,10 @@ impl Images {
 
     async fn restore_for_all(self: Arc<Self>) {
         let mut due = self.store.heads();
-        let parked = due.iter().filter(|head| head.purpose() == Purpose::Parked);
+        // The files of an image that was given up may be long outdated. They come back when its user resumes it.
+        let parked = due
+            .iter()
+            .filter(|head| head.purpose() == Purpose::Parked && head.trouble.is_empty());
         let named: BTreeSet<_> = parked.map(|head| head.files.clone()).collect();
         due.retain(|files| named.contains(&files.id) && files.boot != self.boot);
         due.sort_by_key(|files| files.bytes);

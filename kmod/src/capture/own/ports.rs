@@ -30,7 +30,9 @@ impl Together<'_> {
 
     /// The names of a socket at the target, if it has any. A forecast expects that ssid finds some for TCP.
     fn there(&self, ends: Ends, stage: Stage) -> Option<Ends> {
-        if self.keeps_outside(ends, stage) {
+        let is_server = matches!(stage, Stage::Listening | Stage::Datagrams) && ends.peer_port == 0;
+        let keeps_name = self.target.is_same_machine && is_server && ends.are_here();
+        if keeps_name || self.keeps_outside(ends, stage) {
             return Some(ends);
         }
         let may_change =
