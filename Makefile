@@ -79,6 +79,7 @@ lint: ebpf ## the same as check, without the tests
 host-test: ebpf ## run the tests that need no VM
 	@echo "unum: host tests" >&2
 	@tests/private-parts
+	@tests/native
 	@vm/rust env PROPTEST_RNG_SEED=$${PROPTEST_RNG_SEED:-1} RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))} \
 		cargo test --quiet --workspace --locked
 	@vm/dependencies save
@@ -106,6 +107,7 @@ promises-others:
 
 test-all: test-deb vm host-test ## run all tests; with FOR=30m, those in VMs that have not passed yet, for so long
 	@tests/repository
+	@tests/native --build
 	@$(MAKE) BENCH=1 all
 	@tests/run $(if $(FOR),--resume --for $(FOR))
 

@@ -144,6 +144,7 @@ impl Images {
     pub(crate) async fn tend(self: Arc<Self>) {
         let this = Arc::clone(&self);
         let _ = crate::this_node::blocking(move || {
+            restart::unused::take_back(&this.store);
             connections::set_gate(&this.store);
             this.store.sweep();
             // The last daemon may have ended before the program, which has run on then.

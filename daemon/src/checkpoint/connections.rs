@@ -122,12 +122,13 @@ pub(super) fn open_gate(store: &Store, id: &str) {
     let Some(waiting) = Waiting::read(store, id) else {
         return;
     };
-    let [old, new] =
-        [CONNECTIONS, LOST_CONNECTIONS].map(|name| store.settings.directory.join(id).join(name));
-    let _ = std::fs::rename(&old, new).or_else(|_| std::fs::remove_file(&old));
     if let Err(e) = gate::open(&ends_of(&waiting.connections)) {
         tracing::warn!(id, "the gate opens only when its time is over: {e}");
     }
+    // Until this is done, the next daemon would open the gate.
+    let [old, new] =
+        [CONNECTIONS, LOST_CONNECTIONS].map(|name| store.settings.directory.join(id).join(name));
+    let _ = std::fs::rename(&old, new).or_else(|_| std::fs::remove_file(&old));
 }
 
 /// Shuts the gate for the connections of parked programs, and opens it for those of all other images.

@@ -3,6 +3,7 @@
 //! Starts the processes of an image. Blocks.
 
 mod start;
+pub(super) mod unused;
 
 use std::fs::File;
 use std::sync::Arc;
@@ -59,6 +60,11 @@ pub(super) fn mark_used(head: &mut Head) {
     MAY_HAVE_RUN.clone_into(&mut head.trouble);
 }
 
+fn mark_outdated(head: &mut Head) {
+    head.set_purpose(Purpose::Checkpoint);
+    "its program has run on since: `ssictl restart` goes back to it".clone_into(&mut head.trouble);
+}
+
 /// Marks a restart that is under way.
 struct Starting<'a>(&'a Images, u32);
 
@@ -81,7 +87,7 @@ impl Images {
             drop(
                 self.store
                     .claim(&head.id, head.uid, false)
-                    .and_then(|claim| claim.amend(mark_used)),
+                    .and_then(|claim| claim.amend(mark_outdated)),
             );
         }
     }

@@ -124,6 +124,7 @@ fn interrupted(cluster: &Cluster) -> Result<()> {
         ("", park, "has_frozen 3"),
         ("", park, "has_ended_one"),
         (park, "ssictl resume --parked", "pgrep -f ^ssi-stub"),
+        (park, "ssictl resume --parked", "has_used_one"),
         (park, "ssictl resume --parked", "runs_one"),
     ] {
         sh(

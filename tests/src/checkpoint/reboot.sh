@@ -490,6 +490,7 @@ continue_counters() {
 has_part() { compgen -G "/var/lib/ssid/images/[1-9]*/$1"; }
 has_frozen() { set -- "$1" /run/ssid/frozen/*; [ -e "$2" ] && (($# > $1)); }
 has_ended_one() { for name in "${COUNTERS[@]}"; do kill -0 "$(pid "$name")" || return 0; done; return 1; }
+has_used_one() { grep -q 'may have run' /var/lib/ssid/images/*/head; }
 runs_one() { pgrep -f 'done counter$'; }
 
 # at_moment COMMAND CONDITION ACTION - starts the command, and acts as soon as the condition holds or the command has ended.

@@ -10,6 +10,7 @@ use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 
 use super::mark_used;
+use super::unused::Unused;
 use crate::checkpoint::connections::open_gate;
 use crate::checkpoint::error::{Result, declined};
 use crate::checkpoint::files::View;
@@ -108,10 +109,12 @@ impl Images {
         let early = Watched::open(head.pid).ok();
         // That of an edge node is not in the store.
         let is_once = head.is_once() && self.store.head(&image.claim.id).is_some();
+        let unused = is_once.then(|| Unused::note(head));
         if is_once {
             image.claim.amend(mark_used)?;
         }
         self.guard_logins(units.sessions());
+        drop(unused);
         image.may_run.set(true);
         let committed = playing.commit();
         open_gate(&self.store, &image.claim.id);
