@@ -49,7 +49,7 @@ pub(super) fn passes(cluster: &Cluster) -> Result<()> {
 fn refused(cluster: &Cluster) -> Result<()> {
     let script = format!(
         "ssictl cordon n2; trap 'ssictl uncordon n2; rm -r /var/cache/unum' EXIT
-        said=$({RUN}); grep '^refused  *move to n2: .*cordon' <<<$said; grep '^passed  *move to n3' <<<$said
+        said=$({RUN} | tee /dev/stderr); grep '^refused  *move to n2: .*cordon' <<<$said; grep '^passed  *move to n3' <<<$said
         {LEAVES_NOTHING}"
     );
     sh(cluster, N1, &script).map(drop)

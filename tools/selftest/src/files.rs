@@ -12,7 +12,7 @@ use rustix::fs::{OFlags, fcntl_getfl};
 
 use crate::waiting::Check;
 
-pub(crate) fn create(name: &str) -> io::Result<File> {
+fn create(name: &str) -> io::Result<File> {
     File::options()
         .read(true)
         .write(true)

@@ -10,7 +10,6 @@ use anyhow::{Result, ensure};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::mm::MapFlags;
 
-use crate::files::create;
 use crate::sys::{self, PAGE_BYTES};
 use crate::waiting::{self, Check};
 
@@ -61,8 +60,8 @@ fn first_word(file: &File) -> Result<u64> {
 
 pub(crate) fn prepare(bytes: usize) -> Result<Check> {
     let rewriter = rewriter(bytes.div_ceil(PAGE_BYTES).max(1));
-    let memfd = File::from(memfd_create("selftest", MemfdFlags::CLOEXEC)?);
-    let file = create("mapped")?;
+    let create = |name| memfd_create(name, MemfdFlags::CLOEXEC).map(File::from);
+    let (memfd, file) = (create("shared")?, create("private")?);
     let shared = sys::map(&memfd, MapFlags::SHARED)?;
     let private = sys::map(&file, MapFlags::PRIVATE)?;
     shared.store(1, SeqCst);

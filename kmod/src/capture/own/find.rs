@@ -349,7 +349,7 @@ impl OwnFiles {
                     let why = b"pidfd of a process that stays";
                     return Err(Refusal {
                         is_passing: true,
-                        ..Refusal::named(Reason::FileKind, f.fd.into(), why)
+                        ..Refusal::named(Reason::FileKind, f.fd.into(), why).of_member(f.pid)
                     });
                 }
                 true

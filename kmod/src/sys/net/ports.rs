@@ -205,7 +205,9 @@ impl Ports {
             let bytes = states.len() - rest.len();
             let kept = Some(one.ends()).filter(|ends| self.outside.get(ends).is_some());
             let ends = kept.or_else(|| one.ends().renamed(one.stage(), &self.names));
-            ends.ok_or(EOPNOTSUPP)?
+            // A socket without a peer that has no new name stays on this machine.
+            ends.or(Some(one.ends()).filter(|ends| ends.peer_port == 0))
+                .ok_or(EOPNOTSUPP)?
                 .store(states, one.0.family == c::PF_INET6);
             states = &mut states[bytes..];
         }
