@@ -57,6 +57,12 @@ export const cell = (...children) => h("td", {}, ...children);
 /** @param {number | string} value */
 export const numberCell = value => h("td", { className: "number" }, String(value));
 
+/** @param {number} bytes */
+export const size = bytes => bytes < 2 ** 30 ? `${Math.ceil(bytes / 2 ** 20)} MiB` : `${(bytes / 2 ** 30).toFixed(1)} GiB`;
+
+/** Formats milliseconds since 1970. */
+export const time = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" }).format;
+
 /** @type {(tone: Tone, text: string) => HTMLElement} */
 export const badge = (tone, text) => h("span", { className: `badge ${tone}` }, text);
 

@@ -3,14 +3,13 @@
 // The latest records of the audit logs of all nodes.
 
 import { cluster, nodeName, redraw, userName } from "./cluster.js";
-import { byId, cell, fill, h } from "./dom.js";
+import { byId, cell, fill, h, time } from "./dom.js";
 import { call, messageOf } from "./ssid.js";
 
 const MAX_EVENTS = 100;
 const RETRY_MS = 10_000;
 /** Fields that have a column of their own, or only chain the records. */
 const NO_DETAILS = ["time", "node", "event", "hlc", "seq", "prev", "hash"];
-const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
 /** @type {AuditEvent[]} The oldest first. */
 let events = [];
@@ -45,10 +44,10 @@ function detail([key, value]) {
 
 /** @param {AuditEvent} e */
 function row(e) {
-    const time = Date.parse(e.time);
+    const ms = Date.parse(e.time);
     const details = Object.entries(e).filter(([key, value]) => !NO_DETAILS.includes(key) && value !== "");
     return h("tr", {},
-        h("td", { className: "whole" }, Number.isNaN(time) ? e.time : TIME.format(time)),
+        h("td", { className: "whole" }, Number.isNaN(ms) ? e.time : time(ms)),
         cell(e.node ? nodeName(e.node) : "–"),
         h("td", { className: "whole" }, e.event),
         cell(details.map(detail).join(", ")));

@@ -8,14 +8,17 @@ import { drawEvents, watchEvents } from "./events.js";
 import { drawNodes } from "./nodes.js";
 import { drawPrograms } from "./programs.js";
 import { drawReboot, planReboot } from "./reboot.js";
+import { drawServer, planServerReboot } from "./server.js";
+import { drawImages, drawVolumes } from "./stored.js";
 
 /** More problems than these would push the nodes off the screen. */
 const MAX_PROBLEMS = 5;
-/** Kinds of notes that the table of nodes shows already. */
-const IN_TABLE = ["outdated-kernel", "needs-reboot", "next-kernel"];
+/** Kinds of notes that the tables of nodes and volumes show already. */
+const IN_TABLE = ["outdated-kernel", "needs-reboot", "next-kernel", "volume"];
 
 function drawHealth() {
-    const status = cluster.replies.Status;
+    document.body.className = cluster.isAlone === undefined ? "" : cluster.isAlone ? "alone" : "cluster";
+    const status = cluster.isAlone ? undefined : cluster.replies.Status;
     fill(byId("health"), status && (status.health === "whole" ? badge("good", "healthy") : badge("bad", status.health)));
     const all = [
         ...[...new Set(cluster.errors.values())].map(text => notice("bad", text)),
@@ -39,6 +42,7 @@ followStyle();
 // This fires once. When administrative access is turned on or off, Cockpit reloads the page.
 const permission = cockpit.permission({ admin: true });
 permission.addEventListener("changed", () => {
+    cluster.isRoot = permission.allowed;
     cluster.isAdministrator = permission.allowed || permission.user.groups.includes("ssi");
     byId("limited").hidden = cluster.isAdministrator;
     byId("log").hidden = !cluster.isAdministrator;
@@ -46,9 +50,10 @@ permission.addEventListener("changed", () => {
         cockpit.addEventListener("visibilitychange", watchEvents);
         watchEvents();
     }
+    watch();
     redraw();
 });
 
 byId("reboot-all").onclick = planReboot;
-for (const draw of [drawHealth, drawReboot, drawNodes, drawPrograms, drawEvents]) views.add(draw);
-watch();
+byId("reboot-server").onclick = planServerReboot;
+for (const draw of [drawHealth, drawReboot, drawServer, drawNodes, drawVolumes, drawImages, drawPrograms, drawEvents]) views.add(draw);

@@ -2,9 +2,10 @@
 
 // The table of processes, a page at a time, and the dialog that moves one.
 
-import { cluster, isUp, nodeName, nodes, redraw } from "./cluster.js";
+import { cluster, isUp, listProcesses, nodeName, nodes, redraw, userName } from "./cluster.js";
 import { Dialog, latestOnly } from "./dialog.js";
-import { action, badge, byId, cell, fill, h, notice, numberCell } from "./dom.js";
+import { action, badge, byId, cell, fill, h, notice, numberCell, size } from "./dom.js";
+import { checkSurvival } from "./server.js";
 import { call } from "./ssid.js";
 
 const PAGE = 20;
@@ -20,6 +21,7 @@ function turn(to) {
 }
 
 search.oninput = where.onchange = () => turn(0);
+byId("list").onclick = listProcesses;
 byId("previous").onclick = () => turn(page - 1);
 byId("next").onclick = () => turn(page + 1);
 
@@ -74,7 +76,21 @@ function row(p, usage) {
         h("td", { className: "actions" }, action("Move", `${p.comm} (${p.pid})`, () => move(p))));
 }
 
+/** @param {LocalProcess} p */
+const localRow = p => h("tr", { id: `process-${p.pid}` },
+    h("th", { scope: "row", className: "command", title: p.command }, p.command),
+    numberCell(p.pid),
+    cell(userName(p.uid)),
+    numberCell(size(p.bytes)),
+    h("td", { className: "actions" }, action("Check", `whether ${p.pid} would survive`, () => checkSurvival(p))));
+
 export function drawPrograms() {
+    const word = search.value.trim().toLowerCase();
+    if (cluster.isAlone) {
+        /** @param {LocalProcess} p */
+        const fits = p => p.command.toLowerCase().includes(word) || String(p.pid).startsWith(word) || userName(p.uid).toLowerCase().startsWith(word);
+        return drawPage(cluster.processes?.filter(fits), localRow);
+    }
     const { processes, missing, incomplete } = cluster.replies.Ps ?? { processes: [], missing: [], incomplete: [] };
     fill(where, h("option", { value: "" }, "All nodes"),
         ...nodes().map(node => h("option", { id: `on-${node.id}`, value: String(node.id) }, node.name)));
@@ -82,7 +98,6 @@ export function drawPrograms() {
         missing.length > 0 && notice("warning", `No answer from ${missing.map(nodeName).join(", ")}: programs there may be missing.`),
         incomplete.length > 0 && notice("warning", `There are too many processes on ${incomplete.map(nodeName).join(", ")} to list all.`));
 
-    const word = search.value.trim().toLowerCase();
     const found = processes.filter(p => (!where.value || p.node === Number(where.value)) &&
         (p.comm.toLowerCase().includes(word) || String(p.pid).startsWith(word)));
     const usage = new Map(cluster.replies.Usage?.processes.map(u => [u.pid, u]));
@@ -90,13 +105,22 @@ export function drawPrograms() {
     /** @param {Process} p */
     const rank = p => (p.node === p.home ? 0 : 1e6) + Math.round((usage.get(p.pid)?.ran_60s ?? 0) * 4);
     found.sort((a, b) => rank(b) - rank(a) || a.pid - b.pid);
+    drawPage(cluster.replies.Ps && found, p => row(p, usage.get(p.pid)));
+}
 
+/**
+ * @template P
+ * @param {P[] | undefined} processes Undefined while they are unknown.
+ * @param {(process: P) => HTMLElement} rowOf
+ */
+function drawPage(processes, rowOf) {
+    const found = processes ?? [];
     const last = Math.max(0, Math.ceil(found.length / PAGE) - 1);
     page = Math.max(0, Math.min(page, last));
     const shown = found.slice(page * PAGE, (page + 1) * PAGE);
-    fill(byId("programs"), ...shown.map(p => row(p, usage.get(p.pid))));
+    fill(byId("programs"), ...shown.map(rowOf));
     const range = found.length ? `${page * PAGE + 1}–${page * PAGE + shown.length} of ${found.length}` : "None found";
-    fill(byId("range"), cluster.replies.Ps && range);
+    fill(byId("range"), processes && range);
     // A button that is really disabled would lose the focus.
     byId("previous").ariaDisabled = String(page === 0);
     byId("next").ariaDisabled = String(page === last);

@@ -11,7 +11,7 @@ const MAX_REPLY = 64 << 20;
 
 /**
  * Calls a method on a connection of its own, and returns its last reply. With `each`, it asks for all replies and
- * waits until the last one or `signal`.
+ * waits until the last one or `signal`. The `cause` of an error is the code of its reason.
  * @template {keyof Replies} M
  * @param {M} method
  * @param {object} [parameters]
@@ -34,7 +34,8 @@ export function call(method, parameters = {}, stream) {
                 if (rest.length > MAX_REPLY) throw new Error("The reply of ssid is too long.");
                 for (const text of texts) {
                     const { error, parameters: reply = {}, continues } = JSON.parse(text);
-                    if (error) throw new Error([reply.message ?? `${method}: ${error}`, reply.hint].filter(Boolean).join("; "));
+                    const words = [reply.message ?? `${method}: ${error}`, reply.hint].filter(Boolean);
+                    if (error) throw new Error(words.join("; "), { cause: reply.reason });
                     stream?.each(reply);
                     if (!continues) resolve(reply);
                 }

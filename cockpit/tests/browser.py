@@ -47,8 +47,15 @@ class Visit:
             with contextlib.suppress(AssertionError):
                 expect(self.tab.get_by_role("link", name="Overview")).to_be_visible()
                 break
+        expect(self.find("#programs tr").first).to_be_visible()
+
+    def gain_access(self):
+        """Cockpit remembers this at the user's next login."""
         expect(self.find("#limited")).to_be_visible()
-        expect(self.find("#nodes tr")).to_have_count(3)
+        self.tab.get_by_role("button", name="Limited access").click()
+        self.tab.locator("input[type=password]").fill(PASSWORD)
+        self.tab.get_by_role("button", name="Authenticate").click()
+        expect(self.find("#log")).to_be_visible()
 
     def button(self, name):
         return self.page.get_by_role("button", name=name, exact=True)
@@ -82,7 +89,9 @@ def cordoned():
 
 def user_cannot_drain(v):
     v.log_in("user")
+    expect(v.find("#nodes tr")).to_have_count(3)
     expect(v.find("#nodes button")).to_have_count(0)
+    expect(v.find("#limited")).to_be_visible()
     expect(v.find("#log")).to_be_hidden()
     # It must be ssid that refuses, and not only the page.
     said = v.find("main").evaluate("""() => import(new URL("ssid.js", location))
@@ -111,10 +120,9 @@ def user_moves_by_keyboard(v):
 
 def administrative_access(v):
     v.log_in("alice")
+    expect(v.find("#nodes tr")).to_have_count(3)
     expect(v.find("#nodes button")).to_have_count(0)
-    v.tab.get_by_role("button", name="Limited access").click()
-    v.tab.locator("input[type=password]").fill(PASSWORD)
-    v.tab.get_by_role("button", name="Authenticate").click()
+    v.gain_access()
     expect(v.button("Drain n2")).to_be_visible()
     expect(v.find("#node-2")).to_contain_text(sh("n2", "uname -r"))
     expect(v.find("#node-2")).to_contain_text("of 2 CPUs")
@@ -227,6 +235,96 @@ def large_cluster(v):
     expect(v.find("#reboot")).to_contain_text("cancelled")
 
 
+def user_sees_his_own(v):
+    """Of the programs of `user`, one has a device that cannot be parked. Each user has a suspended program, too."""
+    sh("n1", "mknod -m 622 /dev/nvidia9 c 1 11")
+    pids.update({name: machines.start("n1", name) for name in (MARKUP, "paused")}, gpu=machines.start("n1", "gpu", "user", "3>/dev/nvidia9"))
+    pids.update({name: machines.start("n1", name, "alice") for name in ("hers", "secret")})
+    sh("n1", f"ssictl suspend {pids['paused']}; ssictl suspend {pids['secret']}")
+    v.log_in("user")
+    expect(v.page.get_by_role("heading", level=1)).to_have_text("This server")
+    expect(v.find("#kernel")).to_contain_text(sh("n1", "uname -r"))
+    expect(v.find(f"#process-{pids[MARKUP]}")).to_contain_text(re.compile(f"{MARKUP}{pids[MARKUP]}user[1-9][0-9]? MiB"))
+    expect(v.find(f"#process-{pids['hers']}")).to_have_count(0)
+    expect(v.find("#images th")).to_have_text(["paused"])
+    expect(v.find("#reboot-server")).to_be_hidden()
+    expect(v.find("#problems")).to_be_empty()
+    for name, verdict in ((MARKUP, "It would survive"), ("gpu", re.compile("would not survive.*/dev/nvidia9"))):
+        v.button(f"Check whether {pids[name]} would survive").click()
+        expect(v.dialog).to_contain_text(verdict)
+        v.button("Close").click()
+
+
+def user_resumes(v):
+    v.button(f"Resume paused ({pids['paused']})").click()
+    expect(v.dialog).to_contain_text("It runs again")
+    v.button("Close").click()
+    machines.prove_runs("n1", pids["paused"])
+    expect(v.find(f"#process-{pids['paused']}")).to_be_visible()
+    expect(v.find("#stored")).to_be_hidden()
+
+
+def administrator_sees_all(v):
+    v.log_in("alice")
+    v.gain_access()
+    sh("n1", f"kill {pids['gpu']}")
+    v.button("Refresh").click()
+    expect(v.find(f"#process-{pids['gpu']}")).to_have_count(0)
+    expect(v.find(f"#process-{pids[MARKUP]}")).to_be_visible()
+    v.shoot("server")
+    v.find("#search").fill("alice")
+    expect(v.find(f"#process-{pids[MARKUP]}")).to_have_count(0)
+    expect(v.find(f"#process-{pids['hers']}")).to_be_visible()
+
+
+def new_harm_stops_reboot(v):
+    v.button("Check and reboot").click()
+    expect(v.dialog).to_contain_text("Dry run: nothing would be lost")
+    pids["gpu"] = machines.start("n1", "gpu", "user", "3>/dev/nvidia9")
+    v.button("Reboot now").click()
+    expect(v.dialog).to_contain_text("nothing has happened")
+    machines.prove_runs("n1", pids["gpu"])
+
+
+def server_reboots(v):
+    v.button("Check again").click()
+    expect(v.dialog).to_contain_text("Dry run: the reboot would do harm")
+    expect(v.dialog.locator("tbody tr")).to_have_text([re.compile(f"^user2would end {pids['gpu']} .*nvidia9"), "alice1"])
+    v.shoot("server-dry-run")
+    machines.hold_shutdown()
+    v.button("Reboot anyway").click()
+    expect(v.dialog).to_contain_text("The machine is rebooting")
+    expect(v.dialog).to_contain_text("Images on the disk: 3,")
+    expect(v.dialog.locator("progress")).to_have_js_property("position", 1)
+    expect(v.find("#images tr", has_text=MARKUP)).to_contain_text("userparked")
+    v.shoot("server-reboot")
+    machines.finish_reboot()
+    sh("n1", "systemctl start ssid-resume")
+    v.log_in("alice")
+    expect(v.find("#last-boot tbody tr", has_text="ended")).to_have_text(re.compile(f"^user2ended {pids['gpu']} "))
+    machines.prove_runs("n1", pids[MARKUP])
+    v.shoot("server-after")
+
+
+def founds_cluster(v):
+    # The udev of the full disk image renames the interface before the boot has given it an address.
+    sh("n1", "cd /sys/class/net; ip link set e* up; ip address replace 10.77.0.1/24 dev e*")
+    sh("n1", "ssictl cluster init --addr 10.77.0.1")
+    expect(v.page.get_by_role("heading", level=1)).to_have_text("Cluster")
+    expect(v.find("#node-1")).to_be_visible()
+    expect(v.find("#reboot-server")).to_be_hidden()
+    expect(v.find("#shared")).to_be_hidden()
+
+
+def volume(v):
+    vm("push", "n1", TOP / "build/ssi-volume", "/usr/libexec/")
+    vm("push", "n1", TOP / "daemon/ssid-volume@.service", "/etc/systemd/system/")
+    sh("n1", "chmod +x /usr/libexec/ssi-volume; mkdir /srv/data; ssictl volume create data --mount /srv/data")
+    expect(v.find("#volumes tr")).to_have_text([re.compile("^data/srv/dataokn1n1 up-to-date[0-9]+ % of [0-9.]+ GiB$")])
+    v.shoot("volume")
+
+
+ALONE = [user_sees_his_own, user_resumes, administrator_sees_all, new_harm_stops_reboot, server_reboots, founds_cluster, volume]
 STEPS = [user_cannot_drain, user_moves_by_keyboard, administrative_access, login_is_no_program, drain, bring_back,
          reboot_dry_run, silent_node, large_cluster]
 
@@ -242,17 +340,20 @@ def passes(step, v):
         v.errors.clear()
         v.tab.screenshot(path=SHOTS / f"failed-{step.__name__}.png")
         v.tab.keyboard.press("Escape")
-        if not v.find("#node-1").is_visible():
+        if not v.find("#programs").is_visible():
             sys.exit("the page is not there:\n" + sh("n1", "journalctl --no-pager -n 40"))
         return False
 
 
 def main():
-    steps = [globals()[name] for name in sys.argv[1:]] or STEPS
-    shutil.rmtree(SHOTS, ignore_errors=True)
+    nodes = re.findall(r"^(n\d+) runs", vm("status"), re.MULTILINE)
+    steps = [globals()[name] for name in sys.argv[1:]] or (STEPS if len(nodes) > 1 else ALONE)
+    for shot in SHOTS.glob("failed-*"):
+        shot.unlink()
     expect.set_options(timeout=WAIT_MS)
-    machines.prepare()
-    pids.update({name: machines.start("n2", name) for name in JOBS if drain in steps}, simulate=machines.start("n3", "simulate"))
+    machines.prepare(nodes)
+    if len(nodes) > 1:
+        pids.update({name: machines.start("n2", name) for name in JOBS if drain in steps}, simulate=machines.start("n3", "simulate"))
     with sync_playwright() as playwright:
         # No name resolves, so the browser reaches nothing but the relay.
         flags = ["--disable-gpu", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]

@@ -23,6 +23,8 @@ REPLIES = {
     "Status": dict(health="whole", problems=[], notes=[]),
     "Ps": dict(processes=PROCESSES, missing=[], incomplete=[]),
     "Usage": dict(processes=[dict(pid=p["pid"], ran_10s=1, ran_60s=1) for p in PROCESSES[::9]]),
+    "Images": dict(images=[]),
+    "Volumes": dict(volumes=[]),
     "Events": dict(events=[dict(time="2027-01-02T03:04:05Z", node=1, event="migrate", uid=1002)] * 500),
     **dict.fromkeys(("Reboot", "RebootStatus", "CancelReboot"), dict(reboot=REBOOT)),
 }

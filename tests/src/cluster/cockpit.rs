@@ -13,7 +13,8 @@ use crate::harness::suite::{Leg, Test};
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    vec![Test::new("page", |cluster| browse(cluster, &[])).on(Leg::Cockpit)]
+    let page = |leg| Test::new("page", |cluster| browse(cluster, &[])).on(leg);
+    vec![page(Leg::Cockpit), page(Leg::CockpitAlone)]
 }
 
 /// Takes these steps, or all.

@@ -45,6 +45,8 @@ pub enum Leg {
     Systemd,
     /// Like `Systemd`, with Cockpit.
     Cockpit,
+    /// One such machine in no cluster, with the engines of volumes.
+    CockpitAlone,
     /// Three machines as Debian installs them: two on which the tests install Unum, and a file server.
     Installed,
     /// Like `Installed`, with the programs of `Everyday`.
@@ -106,6 +108,7 @@ impl Leg {
             Leg::Large => "large",
             Leg::Systemd => "systemd",
             Leg::Cockpit => "cockpit",
+            Leg::CockpitAlone => "cockpit-alone",
             Leg::Installed => "installed",
             Leg::Site => "site",
             Leg::Volumes => "volumes",
@@ -143,6 +146,7 @@ impl Leg {
             Leg::Large => (2, &["--template", "--large"]),
             Leg::Systemd => (3, &["--systemd"]),
             Leg::Cockpit => (3, &["--systemd", "--cockpit", "--mem", "768"]),
+            Leg::CockpitAlone => (1, &["--cockpit", "--volumes", "--no-form", "--mem", "1024"]),
             Leg::Installed | Leg::Office => (3, &["--stock", "--mem", "1024"]),
             Leg::Site => (3, &["--stock", "--everyday", "--mem", "3072"]),
             Leg::Volumes => (3, &["--stock", "--volumes", "--mem", "768"]),
