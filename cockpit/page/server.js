@@ -31,7 +31,8 @@ function byUser(items, when) {
 }
 
 /** @type {(program: DrainedProgram) => BootItem} */
-const itemOf = ({ uid, pid, comm, to, why }) => ({ uid, pid, fate: to ? "resumed" : "lost", text: `${comm}: ${why}` });
+const itemOf = ({ uid, pid, comm, to, why, reason }) =>
+    ({ uid, pid, fate: to ? "resumed" : reason === "starts-anew" ? "warning" : "lost", text: `${comm}: ${why}` });
 
 /**
  * Tells a user whether one of his programs would survive.

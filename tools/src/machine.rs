@@ -33,6 +33,7 @@ const UNIT: &str = "unum-reboot";
 const RUNNING: &str = "/run/systemd/units/invocation:unum-reboot.service";
 pub(crate) const UNTESTED: &str = "the module has not passed its self-test: run `ssictl selftest`";
 const DAEMON_IN: Duration = Duration::from_secs(120);
+const PREPARING: &str = "get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager PreparingForShutdown";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// `ssictl reboot`.
@@ -239,8 +240,11 @@ fn follow(socket: &Path) -> Result<(), Fail> {
     if fs::read(BOOT_ID).ok() != boot {
         return status(socket, false, Output::Text);
     }
+    // A program such as unattended-upgrades may have logind delay the shutdown.
+    let is_delayed =
+        run(Command::new("busctl").args(PREPARING.split(' '))).is_ok_and(|said| said == "b true");
     let jobs = run(Command::new("systemctl").arg("list-jobs"));
-    if jobs.is_err() || jobs.is_ok_and(|jobs| jobs.contains("shutdown.target")) {
+    if is_delayed || jobs.is_err() || jobs.is_ok_and(|jobs| jobs.contains("shutdown.target")) {
         return Ok(());
     }
     let filter = format!("_SYSTEMD_INVOCATION_ID={}", invocation.display());

@@ -180,7 +180,7 @@ unforeseen_job() {
     start waits "exec ${tmux[*]:1} wait-for never"
     soon test -e $LOGS/holds
     ssictl reboot --dry-run | tee /dev/stderr | grep 'would end: .* python3, because of .*pidfd'
-    ssictl drain --park --until-boot --end-unmovable 2>&1 | tee /dev/stderr | grep -c 'has ended\|loses\|stays:' | grep -x 1
+    ssictl drain --park --until-boot --end-unmovable 2>&1 | tee /dev/stderr | grep -c '^warning:\| stays: ' | grep -x 1
     ssictl resume --parked
     kill -0 "$(pid waits)"
     pgrep -fx 'sleep 5001'

@@ -2,7 +2,7 @@
 
 //! The program that `ssictl selftest` suspends and moves. It builds up state of each kind, and checks that on request.
 //!
-//! `ssi-selftest BYTES` fills so much memory, and makes its files in the current directory. The last one is `ready`. The first
+//! `ssi-selftest BYTES DIRECTORY` fills so much memory, and makes its files there. The last one is `ready`. The first
 //! client of the socket `verdict` gets a line for each check: its name, a tab, and what is wrong, if anything. Then the program
 //! ends.
 #![deny(unsafe_code)]
@@ -19,6 +19,7 @@ mod waiting;
 
 use std::io::Write;
 use std::os::unix::net::UnixListener;
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs, process, thread};
 
@@ -33,6 +34,8 @@ fn main() -> Result<()> {
         return threads::be_child();
     }
     let bytes = argument.parse().context("run `ssictl selftest`")?;
+    let directory = PathBuf::from(env::args_os().nth(2).context("run `ssictl selftest`")?);
+    env::set_current_dir(&directory)?;
     thread::spawn(|| {
         thread::sleep(LIFETIME);
         process::exit(1);
@@ -45,8 +48,10 @@ fn main() -> Result<()> {
         ("clocks".to_owned(), clocks::prepare()?),
         (registers::name(), registers::prepare()?),
     ];
-    let listener = UnixListener::bind("verdict")?;
-    fs::write("ready", "")?;
+    // Other nodes do not have that directory.
+    env::set_current_dir("/")?;
+    let listener = UnixListener::bind(directory.join("verdict"))?;
+    fs::write(directory.join("ready"), "")?;
     let (mut client, _) = listener.accept()?;
     waiting::end()?;
     let mut all_pass = true;

@@ -68,6 +68,7 @@ pub(crate) fn prepare() -> Result<Check> {
     let mut command = Command::new(env::current_exe()?);
     let mut child = command
         .arg(CHILD)
+        .current_dir("/")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;

@@ -12,7 +12,7 @@ use std::{fs, thread};
 fn verdict(meanwhile: impl FnOnce(&Path)) -> (bool, Vec<String>) {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ssi-selftest"));
-    let mut child = command.arg("1000000").current_dir(&dir).spawn().unwrap();
+    let mut child = command.arg("1000000").arg(dir.path()).spawn().unwrap();
     while !dir.path().join("ready").exists() {
         assert!(child.try_wait().unwrap().is_none());
         thread::sleep(Duration::from_millis(50));

@@ -52,10 +52,7 @@ impl<'a> Subject<'a> {
         let directory = nix::unistd::mkdtemp("/var/tmp/unum-selftest.XXXXXX")
             .map_err(|e| Fail::said(format!("cannot make a directory in /var/tmp: {e}"), ""))?;
         let mut command = Command::new(unum_api::helper(PROGRAM));
-        command
-            .arg(memory.to_string())
-            .env_clear()
-            .current_dir(&directory);
+        command.arg(memory.to_string()).env_clear().arg(&directory);
         command.uid(NOBODY).gid(NOBODY).process_group(0);
         command
             .stdin(Stdio::null())
@@ -138,9 +135,9 @@ impl<'a> Subject<'a> {
 
 impl Drop for Subject<'_> {
     fn drop(&mut self) {
-        // After a resume it is no child, and only its directory tells it from a later process with its PID.
-        let place = fs::read_link(format!("/proc/{}/cwd", self.pid()));
-        if self.image.is_some() && place.is_ok_and(|place| place == self.directory) {
+        // After a resume it is no child, and only its last argument tells it from a later process with its PID.
+        let line = fs::read_to_string(format!("/proc/{}/cmdline", self.pid())).unwrap_or_default();
+        if self.image.is_some() && line.ends_with(&format!("{}\0", self.directory.display())) {
             kill_process(Pid::from_child(&self.child), rustix::process::Signal::KILL).ok();
         }
         self.child.kill().and_then(|()| self.child.wait()).ok();

@@ -22,8 +22,8 @@ const MAX_ENDED: usize = 16;
 
 type Convoys = Vec<Vec<Program>>;
 
-/// The process that no image can have, whatever else is in it.
-fn culprit(failure: &Failure) -> Option<u32> {
+/// The process that no image can have, whatever else is in it, and why.
+fn culprit(failure: &Failure) -> Option<(u32, String)> {
     use Reason::{
         Compat, Confined, FileKind, Namespace, Scheduling, Seccomp, SharedMapping, SpecialMapping,
         Traced,
@@ -40,7 +40,9 @@ fn culprit(failure: &Failure) -> Option<u32> {
         Traced,
     ];
     match failure {
-        Failure::Refused(refusal) if lasting.contains(&refusal.reason) => refusal.member,
+        Failure::Refused(refusal) if lasting.contains(&refusal.reason) => {
+            Some((refusal.member?, refusal.to_string()))
+        }
         _ => None,
     }
 }
@@ -55,17 +57,20 @@ impl Park {
     ) -> Convoys {
         let is_wrapper = |one: &Program| self.wrappers.contains(&one.pid);
         let culprit = culprit(&error.0);
-        let above = culprit.map(proc::ancestors).unwrap_or_default();
+        let above = culprit
+            .as_ref()
+            .map(|one| proc::ancestors(one.0))
+            .unwrap_or_default();
         let unfit = convoy
             .iter()
             .find(|one| !is_wrapper(one) && above.contains(&one.pid));
-        if let Some((pid, unfit)) = culprit.zip(unfit.cloned()) {
+        if let Some(((pid, why), unfit)) = culprit.zip(unfit.cloned()) {
             let top = job::first_of(pid, unfit.pid);
             let may_end = self.roster.terms.may_end;
             let has_rest = may_end && top != unfit.pid && *ended < MAX_ENDED;
             if has_rest && !self.is_dry {
                 *ended += 1;
-                let (family, report) = (proc::family(top), ending(top, "has ended", &error.0));
+                let (family, report) = (proc::family(top), ending(top, "has ended", &why));
                 job::end_waiters(pid, top);
                 job::end(&family).await;
                 send_all(&self.to, [report]).await;
@@ -83,7 +88,7 @@ impl Park {
                     is_parked: true,
                     ..stays(unfit, "")
                 };
-                send_all(&self.to, [ending(top, "would end", &error.0), kept.into()]).await;
+                send_all(&self.to, [ending(top, "would end", &why), kept.into()]).await;
                 return rest;
             }
             self.report(vec![unfit], Err(error)).await;
