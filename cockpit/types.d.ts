@@ -43,7 +43,7 @@ type ProcessUsage = { pid: number; ran_10s: number; ran_60s: number };
 type AuditEvent = { time: string; node: number; event: string; [field: string]: unknown };
 type DrainedProgram = {
     pid: number; comm: string; uid: number; stopped_us: number;
-    to: Maybe<number>; why: Maybe<string>; note: Maybe<string>; ended: Maybe<boolean>;
+    to: Maybe<number>; why: Maybe<string>; reason: Maybe<string>; note: Maybe<string>; ended: Maybe<boolean>;
 };
 type RebootReport = {
     state: string; active: boolean; confirmed: boolean; why: Maybe<string>; started_ms: Maybe<number>; window: Maybe<string>;

@@ -6,7 +6,8 @@ use std::fs;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::clocks::Clocks;
+use nix::sys::time::TimeValLike;
+use nix::time::{ClockId, clock_gettime};
 
 /// The unit of its times.
 pub const TICKS_PER_S: f64 = 100.0;
@@ -66,7 +67,8 @@ impl Stat {
 
     /// The time since it started.
     pub fn age(&self) -> Duration {
-        let age_ns = Clocks::now().boottime_ns.saturating_sub(self.started_ns());
+        let now_ns = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(0, |now| now.num_nanoseconds());
+        let age_ns = now_ns.saturating_sub(self.started_ns());
         Duration::from_nanos(age_ns.try_into().unwrap_or(0))
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ssi::proto::uapi::Reason;
-use unum_api::failure::Failure;
+use unum_api::failure::{Cause, Failure, Refusal};
 
 use super::super::forecast::grouped;
 use super::Park;
@@ -23,7 +23,7 @@ const MAX_ENDED: usize = 16;
 type Convoys = Vec<Vec<Program>>;
 
 /// The process that no image can have, whatever else is in it, and why.
-fn culprit(failure: &Failure) -> Option<(u32, String)> {
+fn culprit(failure: &Failure) -> Option<(u32, Refusal)> {
     use Reason::{
         Compat, Confined, FileKind, Namespace, Scheduling, Seccomp, SharedMapping, SpecialMapping,
         Traced,
@@ -41,7 +41,7 @@ fn culprit(failure: &Failure) -> Option<(u32, String)> {
     ];
     match failure {
         Failure::Refused(refusal) if lasting.contains(&refusal.reason) => {
-            Some((refusal.member?, refusal.to_string()))
+            Some((refusal.member?, refusal.clone()))
         }
         _ => None,
     }
@@ -92,8 +92,9 @@ impl Park {
                 return rest;
             }
             self.report(vec![unfit], Err(error)).await;
-            // What it waits for may be parked, which looks like an end.
-            if may_end && !self.is_dry {
+            // By such a file it may wait for a program that is parked, which looks like an end. Others get SIGTERM from systemd.
+            let may_wait = why.reason == Reason::FileKind && why.cause != Cause::Device;
+            if may_end && may_wait && !self.is_dry {
                 job::end_waiters(pid, top);
             }
             return rest;
