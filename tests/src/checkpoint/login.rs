@@ -36,9 +36,9 @@ pub fn outlives_reboot(cluster: &Cluster, show: impl Fn(&str)) -> Result<()> {
     };
     let before = ask("word=hello; sleep 9000 & ", 1)?;
 
-    show(&format!("\nroot@n1# {PARK}"));
+    show(&format!("root@n1# {PARK}"));
     show(&script::sh(cluster, N1, PARK)?);
-    show("\n== n1 loses its power, and boots. The client on n2 does not notice.\n");
+    show("== n1 loses its power, and boots. The client on n2 does not notice.");
     boot(cluster, N1)?;
     whole(cluster, N1, &["n1", "n2", "n3"])?;
     script::until(cluster, N1, "lacks parked ssictl checkpoint ls")?;
@@ -49,7 +49,7 @@ pub fn outlives_reboot(cluster: &Cluster, show: impl Fn(&str)) -> Result<()> {
         then.0 == now.0 && then.1 != now.1,
         "{before}, and then {after}"
     );
-    show("\n== It is the same shell, terminal and job, in another boot.");
+    show("== It is the same shell, terminal and job, in another boot.");
     login.input(b"kill %1; exit 0\r")?;
     login.must_end(End::Exit(0))?;
     script::until(cluster, N1, "lacks cordoned ssictl node ls")
