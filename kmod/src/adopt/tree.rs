@@ -56,6 +56,8 @@ pub struct Tree {
     ended: Option<(u32, u32)>,
     choice: Option<Choice>,
     sandboxes: Option<Arc<Sandboxes>>,
+    /// What [`signals::sent_sigchld`] has returned at the beginning.
+    sent_sigchld: u32,
     is_kept: bool,
 }
 
@@ -242,6 +244,7 @@ impl Tree {
             ended: None,
             choice: None,
             sandboxes: None,
+            sent_sigchld: signals::sent_sigchld(),
             is_kept: false,
         })
     }
@@ -426,7 +429,7 @@ impl Tree {
                 if self.ended.is_none() && self.deputies.is_empty() {
                     return Ok(());
                 }
-                return self.puppets.values().try_for_each(|p| drop_news(p));
+                return self.puppets.values().try_for_each(|p| self.drop_news(p));
             }
             task::sleep_ms(1);
         }
@@ -435,6 +438,23 @@ impl Tree {
             self.root
         );
         Err(EPROTO)
+    }
+
+    /// Drops a SIGCHLD that deputies or orphans have caused, which is no news for the process. It stays if one that a program has
+    /// sent may have merged with it.
+    fn drop_news(&self, p: &Puppet) -> Result {
+        let before = self.sent_sigchld;
+        p.post(act_of(move |p: &Arc<Puppet>| {
+            let leader = TaskRef::find(p.tid).ok_or(ESRCH)?;
+            let mut news = leader.waiting_signals(Queue::Process)?;
+            news.retain(|one| one.signo == SIGCHLD && one.code > 0);
+            task::drop_waiting(Queue::Process, &news);
+            if let Some(one) = news.first().filter(|_| signals::sent_sigchld() != before) {
+                leader.signal(one)?;
+            }
+            Ok(Next::Stay)
+        })?)
+        .map(drop)
     }
 }
 
@@ -448,7 +468,7 @@ impl Drop for Tree {
             task::kill(p.tid);
         }
         for (process, before) in self.deputies.values() {
-            if let Err(e) = restore(process, *before, &self.born, &self.deputies) {
+            if let Err(e) = restore(self, process, *before) {
                 let pid = process.pid;
                 pr_err!("process {pid}: cannot restore a deputy: {e:?}\n");
             }
@@ -456,27 +476,10 @@ impl Drop for Tree {
     }
 }
 
-/// Drops a SIGCHLD that deputies or orphans have caused, which is no news for the process.
-fn drop_news(p: &Puppet) -> Result {
-    p.post(act_of(|p: &Arc<Puppet>| {
-        let mut news = TaskRef::find(p.tid)
-            .ok_or(ESRCH)?
-            .waiting_signals(Queue::Process)?;
-        news.retain(|one| one.signo == SIGCHLD && one.code > 0);
-        task::drop_waiting(Queue::Process, &news);
-        Ok(Next::Stay)
-    })?)
-    .map(drop)
-}
-
-/// Makes a deputy again what it was, and waits for the zombies among `born`. The user may have stopped it, so nobody waits
+/// Makes a deputy again what it was, and waits for the zombies among those that were born. The user may have stopped it, so nobody waits
 /// for it.
-fn restore(
-    process: &Arc<Process>,
-    before: Deputy,
-    born: &[Arc<Puppet>],
-    others: &RBTree<u32, (Arc<Process>, Deputy)>,
-) -> Result {
+fn restore(tree: &Tree, process: &Arc<Process>, before: Deputy) -> Result {
+    let (born, others) = (&tree.born, &tree.deputies);
     let Some(leader) = process.leader() else {
         return Ok(());
     };
@@ -488,7 +491,7 @@ fn restore(
     let reaper = [PR_SET_CHILD_SUBREAPER, before.is_reaper.into()];
     calls.push(Syscall::new(nr::PRCTL, &reaper), GFP_KERNEL)?;
     leader.post_calls(calls, 0)?;
-    drop_news(&leader)?;
+    tree.drop_news(&leader)?;
     let threads = process.threads().unwrap_or_default();
     leader.post(act_of(move |p: &Arc<Puppet>| {
         if before.has_children {

@@ -19,7 +19,7 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_LATE;
 use crate::proto::process::Signal;
 use crate::proto::uapi::{FileId, Reason};
-use crate::puppet::{act_of, Next, Order, Puppet, SLOT_BYTES};
+use crate::puppet::{act_of, puppets, Next, Order, Puppet, SLOT_BYTES};
 use crate::sys::fs::file::user_read;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::{Memory, PAGE64};
@@ -168,6 +168,10 @@ impl Snapshot {
         let mut collected = collect(itimer)?;
         collected.timers = copy;
         collected.tables = tables;
+        // A parent that stays hears from the deputy.
+        if puppets::peek(task::family::own_parent().into(), |_| ()).is_none() {
+            collected.later.continued = 0;
+        }
         {
             let mut s = self.state.lock();
             s.was_stopped = collected.later.stopped != 0;

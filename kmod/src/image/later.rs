@@ -25,7 +25,11 @@ aligned! {
         /// Whether it may have children that have stayed at its home.
         pub has_left_children: u32,
         /// Value of `PR_GET_MDWE`.
-        pub denies_write_execute: u32,
+        pub denies_write_execute: u8,
+        /// If its parent moves too: 2 if that has yet to see that it was continued, otherwise 1. 0 leaves that as it is.
+        pub continued: u8,
+        /// 1 more than the value of `/proc/PID/coredump_filter`. 0 leaves that as it is.
+        pub core_filter: u16,
     }
 
     /// Body of [`super::Kind::SharedTables`].

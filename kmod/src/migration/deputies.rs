@@ -14,7 +14,9 @@ use crate::sys::fs::file_lock::close_keeping_locks;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::family::{parent_death_signal, set_exit_signal};
-use crate::sys::task::later::{continue_again, stop_again, stop_cpu_timers, stop_once};
+use crate::sys::task::later::{
+    continue_again, forget_stop, stop_again, stop_cpu_timers, stop_once,
+};
 use crate::sys::task::{self, Queue, TaskRef};
 use kernel::sync::Arc;
 
@@ -64,6 +66,10 @@ pub(super) fn turn_into_deputies(
         if was_stopped {
             stop_once();
             continue_again();
+        }
+        if was_stopped && with_parent {
+            // The remnant of its parent may end here. The kernel would hang up a stopped job that is orphaned by that.
+            forget_stop();
         }
         owner.hide_from_its_user(task::dumpable() == task::DUMPABLE_BY_OWNER);
         task::set_dumpable(0);

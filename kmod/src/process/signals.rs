@@ -18,6 +18,7 @@ use crate::sys::prelude::*;
 use crate::sys::probe::remote::leader_of;
 use crate::sys::task::view::next_process;
 use crate::sys::task::{self, SigInfo, TaskRef};
+use core::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I32, U32, U64};
 
@@ -25,6 +26,20 @@ use zerocopy::little_endian::{I32, U32, U64};
 pub const SIGSTOP: i32 = 19;
 /// The signals that a terminal sends to its foreground process group: SIGHUP, SIGINT, SIGQUIT, SIGTSTP, SIGWINCH.
 const OF_TERMINALS: [i32; 5] = [1, 2, 3, SIGTSTP, SIGWINCH];
+
+static SENT_SIGCHLD: AtomicU32 = AtomicU32::new(0);
+
+/// A program is about to send this signal to a process of this node. Does not sleep.
+pub fn note_sent(signo: i32) {
+    if signo == SIGCHLD {
+        SENT_SIGCHLD.fetch_add(1, SeqCst);
+    }
+}
+
+/// A number that changes whenever a program sends SIGCHLD. The kernel leaves no trace of one that merges with a pending one.
+pub fn sent_sigchld() -> u32 {
+    SENT_SIGCHLD.load(SeqCst)
+}
 
 /// Converts a signal for a process, or for a thread if `tid` is not 0, to its form in a frame.
 pub fn to_wire(pid: u32, tid: u32, i: &SigInfo) -> Signal {

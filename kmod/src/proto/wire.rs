@@ -58,6 +58,8 @@ pub mod since {
     pub const AIO: u16 = 8;
     /// The target creates unix sockets that have names but no connection, and connects again to its system log.
     pub const DATAGRAMS: u16 = 8;
+    /// The reader of a named pipe goes on waiting for its first writer.
+    pub const FIRST_WRITERS: u16 = 8;
     /// The target opens files of `/proc` about any thread or process.
     pub const TASK_FILES: u16 = 8;
     /// The home of a process makes its appends on NFS.

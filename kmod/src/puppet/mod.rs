@@ -45,6 +45,8 @@ pub const SCRATCH_BYTES: u64 = 16 * 1024;
 const HANDLER: u64 = 0x100;
 /// Offset of the restorer's address, to which nothing ever returns.
 const RESTORER: u64 = 0x200;
+/// SIGCHLD in a mask. A deputy with children ignores it, so that they leave no zombies, but has to forward one that somebody sends.
+const CHILD_SIGNAL: u64 = 1 << (crate::linux::SIGCHLD - 1);
 const SA_SIGINFO: u64 = 4;
 const SA_RESTORER: u64 = 0x0400_0000;
 const SA_NODEFER: u64 = 0x4000_0000;
@@ -445,7 +447,8 @@ impl Puppet {
                 self.finish(o, Ok(0));
             }
             task::puppet_park(a.park, a.stack);
-            task::set_mask(if self.inner.lock().open { 0 } else { !0 }, None);
+            let is_open = self.inner.lock().open;
+            task::set_mask(if is_open { CHILD_SIGNAL } else { !0 }, None);
             let owner = self.inner.lock().owner.clone();
             if let (Some(owner), Ok(info)) = (owner, info) {
                 owner.signalled(self, &info);
@@ -499,6 +502,7 @@ impl Puppet {
                 let i = self.inner.lock();
                 (i.open, i.owner.clone())
             };
+            task::queue_ignored(CHILD_SIGNAL);
             task::set_mask(if open { 0 } else { !0 }, None);
             let woken = self
                 .wake
@@ -506,6 +510,7 @@ impl Puppet {
             // Signals are blocked while it carries out an order, because their handler may be in an area that is about
             // to be unmapped.
             task::set_mask(!0, None);
+            task::queue_ignored(0);
             match woken {
                 Woken::Ready | Woken::Timeout => {}
                 Woken::Signal => {

@@ -15,7 +15,7 @@ use super::route::{is_away, is_detached, is_for_host, node_for, process_of, reac
 use super::serve::serve;
 use super::{at_home, group, route, state, wait};
 use crate::link;
-use crate::process::{may_be_guest, processes, strangers, untied};
+use crate::process::{may_be_guest, processes, signals, strangers, untied};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op};
 use crate::proto::wire::{self, Kind};
@@ -38,6 +38,9 @@ pub fn init() {
 
 /// The caller begins a call that names the process `pid`. Does not sleep.
 fn begin(call: Named, pid: i32, a: [u64; 4]) -> Course {
+    if matches!(call, Named::Kill | Named::Queue | Named::PidfdSend) {
+        signals::note_sent(a[1] as i32);
+    }
     let spares_group = call == Named::Kill && group::kill_begins(pid, a[1] as i32);
     if pid == 0 || !may_be_elsewhere(call, pid) {
         return Course::Usual;

@@ -9,7 +9,7 @@ use super::relations;
 use super::route::{is_detached, process_of};
 use crate::base::count::{Counted, Counts};
 use crate::process::homes::home_of;
-use crate::process::signals::{effective, pass_stop, SIGSTOP};
+use crate::process::signals::{effective, note_sent, pass_stop, SIGSTOP};
 use crate::process::{processes, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{
@@ -316,6 +316,7 @@ fn send(c: &Call, t: &TaskRef, thread: bool) -> Result {
         thread_directed: thread.into(),
         ..SigInfo::default()
     };
+    note_sent(i.signo);
     let r = if thread {
         t.signal_thread(&i)
     } else {

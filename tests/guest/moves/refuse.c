@@ -6,7 +6,7 @@
 // Kinds: filter seccomp dispatch traced shared-mapping shared-memory shared-files vfork-child vfork-parent io-uring
 // io-uring-rules key aio landlock async scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited sysv-unused
 // mount-space uts-space missing-directory missing-opened watches watched-writer guard-pages zerocopy tls packet sctp
-// discipline
+// discipline dnotify
 
 #include "guest.h"
 #include <linux/aio_abi.h>
@@ -361,6 +361,16 @@ int main(int argc, char **argv)
 		snprintf(path, sizeof(path), "/home/user/seen.%d", getpid());
 		must(close(open(path, O_WRONLY | O_CREAT, 0600)) == 0 && unlink(path) == 0);
 		must(read(fd, event, sizeof(event)) > 0);
+	} else if (strcmp(kind, "dnotify") == 0) {
+		char path[] = "/var/tmp/noticed-XXXXXX";
+		int fd = open("/var/tmp", O_RDONLY);
+		sigset_t set = { 0 };
+
+		must(sigaddset(&set, SIGIO) == 0 && sigprocmask(SIG_BLOCK, &set, NULL) == 0);
+		must(fd >= 0 && fcntl(fd, F_NOTIFY, DN_CREATE | DN_MULTISHOT) == 0);
+		until_told();
+		must(close(mkstemp(path)) == 0 && unlink(path) == 0);
+		same(sigtimedwait(&set, NULL, &(struct timespec){ 0 }), SIGIO);
 	} else if (strcmp(kind, "watched-writer") == 0) {
 		// With this mode, another node cannot open the file for writing.
 		char path[] = "/home/user/watched-XXXXXX";

@@ -17,7 +17,7 @@ use crate::moves::hop;
 use crate::process::children;
 
 /// Kinds of processes in tests/guest/moves/refuse.c, and the reason with which each must be refused.
-const KINDS: [(&str, &str); 30] = [
+const KINDS: [(&str, &str); 31] = [
     ("discipline", "file-kind"),
     ("zerocopy", "file-kind"),
     ("tls", "file-kind"),
@@ -47,6 +47,7 @@ const KINDS: [(&str, &str); 30] = [
     ("missing-directory", "missing-path"),
     ("missing-opened", "missing-path"),
     ("watches", "file-kind"),
+    ("dnotify", "file-kind"),
     ("watched-writer", "file-kind"),
 ];
 

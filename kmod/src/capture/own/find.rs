@@ -307,7 +307,10 @@ impl OwnFiles {
                 let is_common = together.has_path(&f.file);
                 // A pipe with a closed end waits for other processes of this node, and so does an empty one of a single process.
                 let is_in_use = together.processes.len() > 1 || look.has_data != 0;
-                let is_needed = together.target.for_good || is_in_use && !f.file.has_closed_end();
+                let is_needed = match f.file.awaits_first_writer() {
+                    true => together.target.for_good && together.target.has(since::FIRST_WRITERS),
+                    false => together.target.for_good || is_in_use && !f.file.has_closed_end(),
+                };
                 let is_own = together.may_own(look.owner);
                 is_alone && (look.has_name == 0 || is_needed && is_common && is_own)
             }

@@ -25,8 +25,15 @@ fn owner_moves(s: &FileSignals, together: &Together<'_>) -> bool {
 
 impl OwnFiles {
     /// Notes the signals of a file that the process `pid` has open as `fd`, if it sends any.
-    pub(super) fn note_signals(&mut self, file: &Held, pid: u32, fd: u32) -> Result {
+    ///
+    /// # Errors
+    /// [`Reason::FileKind`] for a directory that `F_NOTIFY` watches, which makes the caller its owner.
+    pub(super) fn note_signals(&mut self, file: &Held, pid: u32, fd: u32) -> Judged<()> {
         let s = signals_of(file)?;
+        if s.owner != 0 && file.is_watched_directory() {
+            let why = b"directory that is watched with F_NOTIFY";
+            return Err(Refusal::named(Reason::FileKind, fd.into(), why).of_member(pid));
+        }
         if s.owner != 0 || s.signal != 0 || s.is_async != 0 {
             let one = (file.identity(), FileSignals { pid, fd, ..s });
             self.signals.push(one, GFP_KERNEL)?;

@@ -40,7 +40,7 @@ impl Together<'_> {
     ) -> Judged<Option<KVec<u8>>> {
         let has_watches = Inotify::of(&f.file)?.watch(1, None, &mut []).is_some();
         // A later watch may be on a file that only one node has. Only the home of the process can keep such a watch.
-        if !has_watches && is_at_home(f.pid) {
+        if !has_watches && is_at_home(f.pid) && !self.target.for_good {
             return Ok(None);
         }
         // It stays in any case, and may have too many watches to list.

@@ -22,6 +22,8 @@ use kernel::sync::Arc;
 use zerocopy::IntoBytes;
 
 const BOTH_WAYS: u32 = flag::READ_WRITE | flag::NONBLOCK;
+/// Among the flags of its state: the pipe has had no writer since this file was opened.
+const AWAITS_WRITER: u32 = 1 << 31;
 
 pub(super) struct Fifo;
 
@@ -106,7 +108,8 @@ impl Kind for Fifo {
         };
         let state = PathState {
             ino: file.inode().ino,
-            flags: file.flags() & flag::CARRIED,
+            flags: file.flags() & flag::CARRIED
+                | (u32::from(file.awaits_first_writer()) * AWAITS_WRITER),
             ..PathState::default()
         };
         joined(&[state.as_bytes(), path.get(..n).ok_or(EINVAL)?])
@@ -124,7 +127,11 @@ impl Kind for Fifo {
             name => named(by, name, file.ino, bytes)?,
         };
         let (other, flags) = (both.clone(), file.flags & (flag::ACCMODE | flag::LARGE));
-        ends.push(open_as_user(by, move || other.again(flags))?, GFP_KERNEL)?;
+        let end = open_as_user(by, move || other.again(flags))?;
+        if file.flags & AWAITS_WRITER != 0 {
+            end.forget_writers();
+        }
+        ends.push(end, GFP_KERNEL)?;
         ends.push(both, GFP_KERNEL)?;
         Ok(ends)
     }

@@ -26,6 +26,8 @@ bool ssi_is_nameless(struct file *f);
 u32 ssi_files_of(struct file *f, bool shared);
 u64 ssi_own_key(const void *object);
 struct pipe_inode_info *ssi_fifo_pipe(struct file *f);
+bool ssi_pipe_awaits_writer(struct file *f);
+void ssi_pipe_forget_writers(struct file *f);
 struct task_struct *ssi_idle_start(void);
 u32 ssi_uses(struct file *f);
 int ssi_shared_name(struct file *f, char *to, int max);

@@ -224,6 +224,18 @@ impl Held {
         self.poll() & (POLLHUP | POLLERR) != 0
     }
 
+    /// For a named pipe: whether it has had no writer since this file was opened.
+    pub fn awaits_first_writer(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { c::ssi_pipe_awaits_writer(self.raw()) }
+    }
+
+    /// For a named pipe that is read: from now on, only writers that open it later count as ones that have left.
+    pub fn forget_writers(&self) {
+        // SAFETY: The file is referenced.
+        unsafe { c::ssi_pipe_forget_writers(self.raw()) }
+    }
+
     /// For a FIFO. Neither a proxy nor a file with `O_PATH` has a pipe.
     fn pipe_kind(&self, b: &Basics, o: &mut Own) -> Option<(OwnKind, u32)> {
         // SAFETY: The file is a referenced FIFO.
@@ -244,9 +256,9 @@ impl Held {
         let is_anonymous = b.magic == c::PIPEFS_MAGIC;
         let is_deleted = b.is_unlinked && b.links == 0 || b.is_renamed;
         if !is_anonymous && !is_deleted {
-            // The target opens it in both ways, so a reader that waits for its first writer would see one leave.
+            // The target opens it in both ways, and can hide that from only one reader that waits for its first writer.
             let is_waiting = (readers == 0 || writers == 0) && !self.has_closed_end();
-            if is_waiting || b.is_unlinked || b.mode & 0o600 != 0o600 {
+            if is_waiting && files > 1 || b.is_unlinked || b.mode & 0o600 != 0o600 {
                 return None;
             }
             o.has_name = 1;

@@ -124,6 +124,12 @@ impl Held {
         u32::from(unsafe { (*self.raw_inode()).i_mode }) & c::S_IFMT == format
     }
 
+    /// Whether it is a directory that anybody watches.
+    pub fn is_watched_directory(&self) -> bool {
+        // SAFETY: The file keeps its inode.
+        self.has_format(c::S_IFDIR) && unsafe { (*self.raw_inode()).i_fsnotify_mask } != 0
+    }
+
     /// Checks that this is a named pipe that nobody on this node has open or waits to open. `O_PATH` does not count.
     ///
     /// # Errors

@@ -18,6 +18,19 @@ long ssi_pipe_size(struct file *f)
 	return pipe_of(f) ? READ_ONCE(pipe_of(f)->max_usage) * PAGE_SIZE : -EBADF;
 }
 
+bool ssi_pipe_awaits_writer(struct file *f)
+{
+	struct pipe_inode_info *pipe = pipe_of(f);
+
+	return pipe && !READ_ONCE(pipe->writers) && f->f_pipe == READ_ONCE(pipe->w_counter);
+}
+
+void ssi_pipe_forget_writers(struct file *f)
+{
+	if (pipe_of(f))
+		f->f_pipe = READ_ONCE(pipe_of(f)->w_counter);
+}
+
 /* Like a read that does not wait, and leaves the rest of a packet. The bytes stay unless it `takes` them. */
 ssize_t ssi_pipe_content(struct file *f, char *to, size_t room, bool takes)
 {

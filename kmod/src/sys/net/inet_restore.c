@@ -178,6 +178,9 @@ static void catch_up(struct sock *sk, const struct ssi_inet *s)
 		TCP_DEC_STATS(sock_net(sk), TCP_MIB_CURRESTAB);
 	}
 	tp->pred_flags = 0;
+	/* With a smaller guess, a shut window would open by less than the peer's segments, and the peer would wait for its timer. */
+	if (s->receive_bytes)
+		inet_csk(sk)->icsk_ack.rcv_mss = max_t(u32, tp->advmss, TCP_MIN_MSS);
 	tp->window_clamp = clamp_t(u32, s->window_clamp, SOCK_MIN_RCVBUF / 2, SSI_SOCKET_BYTES);
 	tp->rcv_ssthresh = min(s->rcv_ssthresh, tp->window_clamp);
 	if (s->rto_ms) {
@@ -242,6 +245,7 @@ static int restore_tcp(struct socket *sock, const struct ssi_inet *s, const u8 *
 
 	if (BIT(s->state) & CONNECTED || (s->state == TCP_CLOSE && s->receive_bytes))
 		return repair(sock, s, data);
+	tcp_sk(sock->sk)->window_clamp = min_t(u32, s->window_clamp, INT_MAX);
 	switch (s->state) {
 	case TCP_CLOSE:
 		return 0;

@@ -74,6 +74,7 @@ static void note_options(struct sock *sk, struct ssi_inet *s)
 	if (sk_is_tcp(sk)) {
 		to = s->tcp_options;
 		SSI_TCP_OPTIONS(PLAIN, TIME)
+		s->window_clamp = tcp_sk(sk)->window_clamp;
 		if (inet_csk(sk)->icsk_ca_setsockopt)
 			strscpy(s->congestion, inet_csk(sk)->icsk_ca_ops->name);
 	} else {
@@ -139,7 +140,6 @@ static void note_connection(struct sock *sk, struct ssi_inet *s)
 	s->max_window = tp->max_window;
 	s->rcv_wnd = tp->rcv_wnd;
 	s->rcv_wup = tp->rcv_wup;
-	s->window_clamp = tp->window_clamp;
 	s->rcv_ssthresh = tp->rcv_ssthresh;
 	s->srtt_us = tp->srtt_us;
 	s->mdev_us = tp->mdev_us;

@@ -124,6 +124,22 @@ static void set_stopped(bool stopped, u32 status)
 	spin_unlock_irq(&current->sighand->siglock);
 }
 
+void ssi_stop_forget(void)
+{
+	set_stopped(false, 0);
+}
+
+/* Whether the parent of the caller's process has yet to see that it was continued. */
+static void set_continued(bool is_news)
+{
+	struct signal_struct *sig = current->signal;
+
+	spin_lock_irq(&current->sighand->siglock);
+	if (!is_stopped() && !(sig->flags & SIGNAL_GROUP_EXIT))
+		sig->flags = is_news ? sig->flags | SIGNAL_STOP_CONTINUED : sig->flags & ~SIGNAL_STOP_CONTINUED;
+	spin_unlock_irq(&current->sighand->siglock);
+}
+
 /* ---- All that the threads share. ---- */
 
 static void used(u64 *virtual, u64 *prof)
@@ -146,6 +162,7 @@ void ssi_later_get(struct ssi_later *l)
 	spin_lock_irq(&current->sighand->siglock);
 	if (is_stopped())
 		l->stopped = 1 + sig->group_exit_code;
+	l->continued = 1 + !!(sig->flags & SIGNAL_STOP_CONTINUED);
 	for (i = 0; i < 2; i++) {
 		const struct cpu_itimer *it = &sig->it[i ? CPUCLOCK_PROF : CPUCLOCK_VIRT];
 		u64 t = now[i ? CPUCLOCK_PROF : CPUCLOCK_VIRT];
@@ -160,6 +177,9 @@ void ssi_later_get(struct ssi_later *l)
 	l->login_uid = 1 + from_kuid(&init_user_ns, audit_get_loginuid(current));
 	l->login_session = audit_get_sessionid(current);
 	l->denies_write_execute = mm_flags_test(MMF_HAS_MDWE, current->mm) | mm_flags_test(MMF_HAS_MDWE_NO_INHERIT, current->mm) << 1;
+	l->core_filter = 1;
+	for (i = 0; i < MMF_DUMP_FILTER_BITS; i++)
+		l->core_filter += mm_flags_test(MMF_DUMP_FILTER_SHIFT + i, current->mm) << i;
 	l->no_huge_pages = mm_flags_test(MMF_DISABLE_THP_COMPLETELY, current->mm) ? 1 :
 			   mm_flags_test(MMF_DISABLE_THP_EXCEPT_ADVISED, current->mm) ? 3 : 0;
 }
@@ -170,6 +190,13 @@ void ssi_later_set(const struct ssi_later *l)
 	struct task_struct *t;
 
 	set_stopped(l->stopped, l->stopped ? l->stopped - 1 : 0);
+	if (l->continued && !l->stopped)
+		set_continued(l->continued == 2);
+	for (int i = 0; l->core_filter && i < MMF_DUMP_FILTER_BITS; i++)
+		if ((l->core_filter - 1) & BIT(i))
+			mm_flags_set(MMF_DUMP_FILTER_SHIFT + i, current->mm);
+		else
+			mm_flags_clear(MMF_DUMP_FILTER_SHIFT + i, current->mm);
 	/* No page may become executable afterwards, so this has to come last. */
 	if (l->denies_write_execute & 1)
 		mm_flags_set(MMF_HAS_MDWE, current->mm);

@@ -26,6 +26,12 @@ impl TaskRef {
     }
 }
 
+/// The caller's process no longer counts as stopped. Nobody hears of that.
+pub fn forget_stop() {
+    // SAFETY: No preconditions.
+    unsafe { c::ssi_stop_forget() }
+}
+
 /// If the caller's process is stopped, takes away the signals that would only stop it.
 pub fn stop_once() {
     let _lock = super::signal::lock_queues();

@@ -28,6 +28,13 @@ void ssi_mask_set(u64 blocked, u64 saved, int saved_set)
 	}
 }
 
+void ssi_mask_awaited(u64 signals)
+{
+	spin_lock_irq(&current->sighand->siglock);
+	current->real_blocked.sig[0] = signals;
+	spin_unlock_irq(&current->sighand->siglock);
+}
+
 /* ---- Dispositions. ---- */
 
 void ssi_actions_get(struct ssi_action *a)

@@ -131,6 +131,12 @@ pub fn set_mask(blocked: u64, saved: Option<u64>) {
     unsafe { c::ssi_mask_set(blocked, saved.unwrap_or(0), saved.is_some().into()) }
 }
 
+/// From now on, these signals are queued for the caller and wake it even if it ignores them, as in sigtimedwait(2).
+pub fn queue_ignored(signals: u64) {
+    // SAFETY: No preconditions.
+    unsafe { c::ssi_mask_awaited(signals) }
+}
+
 /// The caller's signal dispositions.
 ///
 /// # Errors

@@ -12,6 +12,7 @@ int ssi_stopped_wake(struct task_struct *t, u64 *mask);
 bool ssi_is_stopping(struct task_struct *t);
 void ssi_stop_again(void);
 void ssi_stop_once(void);
+void ssi_stop_forget(void);
 void ssi_later_get(struct ssi_later *l);
 void ssi_later_set(const struct ssi_later *l);
 void ssi_continue_again(void);
@@ -103,6 +104,7 @@ struct sighand_struct *ssi_signals_lock(struct task_struct *t, unsigned long *fl
 
 /* The functions that sys/task/signal.rs calls. */
 void ssi_mask_set(u64 blocked, u64 saved, int saved_set);
+void ssi_mask_awaited(u64 signals);
 void ssi_actions_get(struct ssi_action *a);
 void ssi_actions_set(const struct ssi_action *a);
 void ssi_actions_all(const struct ssi_action *a);
