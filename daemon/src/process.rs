@@ -26,10 +26,11 @@ pub mod programs;
 pub mod queues;
 pub mod service;
 pub mod sockets;
-pub mod stat;
 pub mod tcp;
 pub mod ties;
 pub mod unit_file;
 pub mod unix_peers;
 pub mod wrappers;
 pub mod writers;
+
+pub use unum_api::stat;

@@ -5,9 +5,9 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
+use unum_api::stat::Stat;
+
 const PAGE_BYTES: u64 = 4096;
-/// The flag `PF_KTHREAD`.
-const KERNEL_THREAD: u64 = 0x0020_0000;
 
 /// A process as `/proc` shows it. Its texts are its user's, and may have control characters.
 #[derive(Debug)]
@@ -37,19 +37,16 @@ pub(crate) fn all() -> impl Iterator<Item = Seen> {
 
 /// None if it has ended, or is hidden.
 pub(crate) fn one(pid: u32) -> Option<Seen> {
-    let stat = read(pid, "stat")?;
-    let (head, rest) = stat.rsplit_once(") ")?;
-    let fields = Vec::from_iter(rest.split(' '));
-    let number = |n: usize| fields.get(n)?.parse::<u64>().ok();
+    let stat = Stat::of(pid)?;
     Some(Seen {
         pid,
         uid: fs::metadata(format!("/proc/{pid}")).ok()?.uid(),
-        comm: head.split_once('(')?.1.to_owned(),
-        state: fields.first()?.chars().next()?,
-        threads: number(17)?.try_into().ok()?,
-        is_kernel_thread: number(6)? & KERNEL_THREAD != 0,
-        ticks: number(11)?.saturating_add(number(12)?),
-        memory_bytes: number(21)?.saturating_mul(PAGE_BYTES),
+        state: stat.state,
+        threads: stat.threads,
+        is_kernel_thread: stat.is_kernel_thread,
+        ticks: stat.ticks,
+        memory_bytes: stat.resident_pages.saturating_mul(PAGE_BYTES),
+        comm: stat.comm,
     })
 }
 

@@ -6,6 +6,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// Whether a UID is that of a person: not of a daemon, of `nobody`, or of a service with `DynamicUser=`.
+pub fn is_person(uid: u32) -> bool {
+    uid >= 1000 && !matches!(uid, 61_184..=65_519 | 65_534)
+}
+
 /// The hash of a password, in the format of crypt(5). It is not printed in logs.
 #[derive(Clone, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(transparent)]

@@ -27,6 +27,7 @@ pub mod port;
 pub mod reboot;
 pub mod session;
 pub mod site;
+pub mod stat;
 pub mod store;
 pub mod subordinate;
 pub mod terminal;

@@ -128,7 +128,7 @@ impl LocalWork {
         places.first()?;
         let age_s = Stat::of(program.pid)?.age().as_secs();
         let started_s = (now_ms() / 1000).saturating_sub(age_s + 1).cast_signed();
-        let mentioned = proc::mentioned_paths(&proc::family(program.pid), proc::TOLD);
+        let mentioned = proc::mentioned_paths(&proc::family(program.pid));
         let is_used = |(top, changed_s): &(&PathBuf, &i64)| {
             **changed_s >= started_s
                 || mentioned

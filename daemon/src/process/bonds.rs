@@ -92,7 +92,7 @@ impl Tables {
             devices.insert(mount.id, device);
             loose.extend(LOOSE.contains(&&*mount.fs_type).then_some(device));
         }
-        for path in proc::mentioned_paths(&family, proc::TOLD) {
+        for path in proc::mentioned_paths(&family) {
             if let Some(ino) = self.listeners.get(&path) {
                 add(Thing::Socket(*ino), false);
             }

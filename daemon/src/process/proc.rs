@@ -153,14 +153,14 @@ pub fn command_line(pid: u32) -> Option<Vec<u8>> {
     read_soon(pid, &["cmdline"])
 }
 
-/// The files in `/proc/PID` with the arguments and the environment.
-pub const TOLD: &[&str] = &["cmdline", "environ"];
-
-/// The absolute paths in some of the files [`TOLD`] of these processes.
-pub fn mentioned_paths(pids: &[u32], files: &'static [&'static str]) -> BTreeSet<Vec<u8>> {
+/// The absolute paths in the arguments and the environments of these processes.
+pub fn mentioned_paths(pids: &[u32]) -> BTreeSet<Vec<u8>> {
     let mut all = BTreeSet::new();
     // The others of a tree that hangs would each take as long.
-    for text in pids.iter().map_while(|pid| read_soon(*pid, files)) {
+    for text in pids
+        .iter()
+        .map_while(|pid| read_soon(*pid, &["cmdline", "environ"]))
+    {
         // A shell passes on where it has been.
         let entries = text
             .split(|byte| *byte == 0)

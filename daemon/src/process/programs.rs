@@ -11,11 +11,8 @@ use super::stat::Stat;
 use super::{anchor, proc};
 use crate::base::accounts;
 
-/// User IDs from here on belong to people, except [`NOBODY`] and [`DYNAMIC`].
-const FIRST_OF_PEOPLE: u32 = 1000;
-const NOBODY: u32 = 65_534;
-/// What systemd gives to services with `DynamicUser=`.
-const DYNAMIC: std::ops::RangeInclusive<u32> = 61_184..=65_519;
+pub use unum_api::account::is_person;
+
 /// Where systemd has the sessions, service managers and guests of users.
 const OF_USERS: &str = "/user.slice/";
 /// Where systemd has the services of the machine, some of which run as ordinary users.
@@ -26,11 +23,6 @@ pub const TRANSIENT: &str = "/run/systemd/transient";
 const WITH_PROGRAMS: [&str; 4] = ["ssh.service", "cron.service", "atd.service", "ssid.service"];
 /// The processes of a login, which mean nothing on another machine. Root runs them, or one that root runs has started them.
 const PART_OF_LOGIN: [&str; 5] = ["sshd", "sshd-session", "login", "agetty", "ssi-login"];
-
-/// Whether a UID is that of a person, and not of a daemon.
-pub fn is_person(uid: u32) -> bool {
-    uid >= FIRST_OF_PEOPLE && uid != NOBODY && !DYNAMIC.contains(&uid)
-}
 
 /// A program of a user, with all that it has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -395,7 +387,7 @@ mod tests {
                 19,
                 seen(1, 0, "htop", "/user.slice/user-0.slice/session-1.scope"),
             ),
-            (20, seen(1, NOBODY, "guard", "/")),
+            (20, seen(1, 65_534, "guard", "/")),
             (21, seen(1, 1000, "job", "/")),
             (22, seen(1, 1000, "backup", "/system.slice/cron.service")),
             (

@@ -69,7 +69,7 @@ pub(in crate::checkpoint) fn mentioned_on_fuse(
             .iter()
             .any(|one| proc::path(path).starts_with(one.place()))
     };
-    let mentioned = proc::mentioned_paths(&pids, proc::TOLD);
+    let mentioned = proc::mentioned_paths(&pids);
     mentioned.into_iter().filter(is_on_it).collect()
 }
 

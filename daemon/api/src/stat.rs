@@ -6,8 +6,7 @@ use std::fs;
 use std::str::FromStr;
 use std::time::Duration;
 
-use nix::sys::time::TimeValLike;
-use nix::time::{ClockId, clock_gettime};
+use crate::boot_clock;
 
 /// The unit of its times.
 pub const TICKS_PER_S: f64 = 100.0;
@@ -24,6 +23,10 @@ const FORKED: u64 = 0x40;
 pub struct Stat {
     /// Its name.
     pub comm: String,
+    /// The letter that `ps` shows for its main thread.
+    pub state: char,
+    /// Whether the kernel has started it for itself.
+    pub is_kernel_thread: bool,
     /// Whether it is a user process that has not ended. One that has ended exists until its parent has waited for it.
     pub is_alive: bool,
     /// Whether a signal or a tracer has stopped it.
@@ -52,6 +55,8 @@ pub struct Stat {
     pub ticks: u64,
     /// That of the children for which it has waited.
     pub children_ticks: u64,
+    /// Its pages in RAM.
+    pub resident_pages: u64,
 }
 
 impl Stat {
@@ -67,7 +72,7 @@ impl Stat {
 
     /// The time since it started.
     pub fn age(&self) -> Duration {
-        let now_ns = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(0, |now| now.num_nanoseconds());
+        let now_ns = i64::try_from(boot_clock::now().as_nanos()).unwrap_or(0);
         let age_ns = now_ns.saturating_sub(self.started_ns());
         Duration::from_nanos(age_ns.try_into().unwrap_or(0))
     }
@@ -85,6 +90,8 @@ impl Stat {
         let has_ended = matches!(state, 'Z' | 'X') && threads <= 1;
         Some(Self {
             comm: String::from_utf8_lossy(stat.get(open + 1..close)?).into_owned(),
+            state,
+            is_kernel_thread: flags & KERNEL_THREAD != 0,
             is_alive: !has_ended && flags & KERNEL_THREAD == 0,
             is_stopped: matches!(state, 'T' | 't'),
             parent: field(&fields, 4)?,
@@ -94,13 +101,14 @@ impl Stat {
             terminal: field::<i32>(&fields, 7)?.cast_unsigned(),
             foreground: field::<i32>(&fields, 8)?.cast_unsigned(),
             ignores_suspend: field::<u64>(&fields, 33)
-                .is_some_and(|set| set >> (libc::SIGTSTP - 1) & 1 != 0),
+                .is_some_and(|set| set >> (nix::libc::SIGTSTP - 1) & 1 != 0),
             threads,
             started: field(&fields, 22)?,
             is_running: state == 'R',
             is_copy: flags & FORKED != 0,
             ticks: sum(14)?,
             children_ticks: sum(16)?,
+            resident_pages: field(&fields, 24)?,
         })
     }
 }
@@ -118,7 +126,7 @@ mod tests {
 
     fn parse(state: char, flags: u64, threads: u32) -> Stat {
         let rest =
-            format!(" {state} 1 7 5 34816 7 {flags} 0 0 0 0 1 2 3 4 20 0 {threads} 0 4711 0\n");
+            format!(" {state} 1 7 5 34816 7 {flags} 0 0 0 0 1 2 3 4 20 0 {threads} 0 4711 0 9\n");
         Stat::parse(&[b"7 (a) R \xff(b)", rest.as_bytes()].concat()).unwrap()
     }
 
@@ -126,6 +134,8 @@ mod tests {
     fn a_name_may_have_any_bytes() {
         let expected = Stat {
             comm: "a) R \u{fffd}(b".to_owned(),
+            state: 'S',
+            is_kernel_thread: false,
             is_alive: true,
             is_stopped: false,
             parent: 1,
@@ -140,6 +150,7 @@ mod tests {
             is_copy: false,
             ticks: 3,
             children_ticks: 7,
+            resident_pages: 9,
         };
         assert_eq!(parse('S', 0, 3), expected);
         assert_eq!(Stat::parse(b"7 (a) S 1 2"), None);
