@@ -9,6 +9,7 @@ mod change;
 mod closes;
 pub mod counters;
 mod crowded;
+mod holes;
 pub mod incoming;
 mod journal;
 pub mod outgoing;

@@ -12,6 +12,7 @@ use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
 use super::change::{self, kind};
+use super::holes;
 use super::journal::is_recent;
 use super::places::{Found, Place, Places, checked};
 use super::store::Store;
@@ -266,7 +267,10 @@ impl Receiver {
             }
             return Ok(receipt(Holding::Same, ino));
         }
-        if here.version == offer.version {
+        // The other name of a hard link may have come with another program, as a file of its own.
+        let first = checked(&offer.link).filter(|_| kind(offer) == FileType::RegularFile);
+        let first = first.and_then(|first| self.places.find(&first).ok());
+        if here.version == offer.version && first.is_none_or(|first| first.stat.ino() == ino) {
             return Ok(receipt(Holding::Same, ino));
         }
         if is_outdated && !is_ancestor {
@@ -405,6 +409,9 @@ impl Receiver {
         let mut written = file
             .set_len(offer.size)
             .and_then(|()| file.write_all_at(&chunk.data, chunk.offset));
+        if written.is_ok() && chunk.holes != 0 {
+            holes::punch(&file, chunk.offset, &chunk.data, chunk.holes);
+        }
         if chunk.completes {
             written = written
                 .and_then(|()| change::reserve(&file, &offer))

@@ -15,6 +15,7 @@ use unum_api::failure::Failure;
 use super::Scope;
 use super::counters::is_counters;
 use super::crowded::Crowded;
+use super::holes;
 use super::journal::is_recent;
 use super::places::{Id, Places, bytes};
 use super::receive::LOCAL_FILE;
@@ -308,6 +309,7 @@ impl Sender {
                 let chunk = Chunk {
                     path: bytes(&path),
                     offset,
+                    holes: holes::find(&file, offset, &data),
                     data,
                     completes: is_unchanged && k + 1 == count,
                 };

@@ -202,6 +202,25 @@ fn all_kinds_go_and_come_back_to_a_disk() {
 }
 
 #[test]
+fn equal_copies_become_the_hard_links_that_they_are_at_the_source() {
+    let [mut a, mut b, _] = machines();
+    a.sh("echo 1 >one; cp -p one two");
+    a.moves(&mut b);
+    a.sh("ln -f one two");
+    a.moves(&mut b);
+    assert_eq!(a.sh(LIST), b.sh(LIST));
+}
+
+#[test]
+fn small_holes_stay_holes() {
+    const SPACE: &str = "sync sparse; stat -c '%s %b' sparse";
+    let [mut a, mut b, _] = machines();
+    a.sh("for k in 0 9 70; do echo x | dd of=sparse bs=4k seek=$k conv=notrunc,sync; done; truncate -s 400000 sparse");
+    a.moves(&mut b);
+    assert_eq!([a.sh(LIST), a.sh(SPACE)], [b.sh(LIST), b.sh(SPACE)]);
+}
+
+#[test]
 fn only_changes_are_sent_again() {
     let [mut a, mut b, _] = machines();
     a.sh("head -c 2M /dev/urandom >log; seq 600 | xargs touch");
@@ -315,7 +334,7 @@ proptest::proptest! {
         let mut receiver = b.receiver(false);
         for (path, link, kind, shift, modified_ns) in steps {
             let (path, link, size) = (path.into_bytes(), link.into_bytes(), u64::MAX >> shift >> 20);
-            let chunk = Chunk { path: path.clone(), offset: size, data: link.clone(), completes: true };
+            let chunk = Chunk { path: path.clone(), offset: size, data: link.clone(), completes: true, holes: size };
             let (mode, gid) = (kind * 0o20_000 + 0o700, user().gid);
             let offer = Offer { path, link, mode, gid, size, modified_ns, ..Offer::default() };
             let step = Carry { offers: vec![offer], chunks: vec![chunk], ..Carry::default() };

@@ -215,6 +215,9 @@ impl Versions {
         let allocated = file.stat.blocks() * 512;
         if file.stat.is_file() && allocated >= offer.size {
             offer.space = offer.space.max(allocated);
+        } else if file.stat.is_file() {
+            // Otherwise the target would allocate its holes.
+            offer.space = offer.space.min(offer.size - 1);
         }
         Ok((offer, sums))
     }

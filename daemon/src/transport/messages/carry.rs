@@ -112,6 +112,9 @@ pub struct Chunk {
     /// Whether the file has the offered contents now.
     #[prost(bool, tag = "4")]
     pub completes: bool,
+    /// A bit for each 4 KiB of the data that are a hole. Release 0.3.0 writes their zeros.
+    #[prost(uint64, tag = "5")]
+    pub holes: u64,
 }
 
 /// The answer to [`Carry`].
