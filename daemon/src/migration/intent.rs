@@ -97,6 +97,14 @@ impl Intent {
         self
     }
 
+    /// The intent to leave nothing behind that can go along.
+    pub(crate) fn for_good(self) -> Self {
+        Self {
+            accepts: self.accepts,
+            ..Self::DRAIN
+        }
+    }
+
     /// Whether nobody has asked for the move.
     pub(crate) fn is_automatic(self) -> bool {
         self == Self::BALANCE

@@ -27,6 +27,7 @@ use crate::migration::plan::{Fate, Plan, add_note};
 use crate::migration::route::{MAX_FORWARDS, Route, route};
 use crate::migration::shared_mounts;
 use crate::migration::source::{DryRun, OnProgress, Order};
+use crate::migration::state::listeners::listens_in_temporary_file;
 use crate::migration::state::{Inventory, Selection, Stage};
 use crate::module::failure;
 use crate::process::object::Object;
@@ -241,6 +242,11 @@ impl Placement {
             leave_children,
             ..
         } = about;
+        let is_guest = !self.node.own().allocates(pid) && !leave_children;
+        let intent = match is_guest && intent.forwards && !intent.is_automatic() {
+            true if blocking(move || listens_in_temporary_file(pid)).await? => intent.for_good(),
+            _ => intent,
+        };
         let mut selection = Selection {
             leave_children,
             goes_home: to.is_some_and(|to| to.allocates(pid)),
@@ -368,7 +374,8 @@ impl Placement {
         let pid = about.pid;
         let (order, target) = self.order(about, to, wait, None).await?;
         let selection = order.selection;
-        let user = proc::file_user(pid).filter(|user| about.intent.forwards && is_person(user.uid));
+        let leaves_files = selection.intent.forwards;
+        let user = proc::file_user(pid).filter(|user| leaves_files && is_person(user.uid));
         // A drain looks at each program of a convoy by itself.
         let one_node = match about.intent.forwards {
             true => blocking(move || OneNode::of(&selection.processes())).await?,

@@ -18,6 +18,7 @@ use ssi::proto::account_cache;
 use ssi::proto::uapi::{FileId, MAX_READ_BYTES};
 
 use crate::migration::file_hashes::{FileHashes, Reading, Sha256, open_regular};
+use crate::migration::intent::Medium;
 use crate::migration::same_file::{Servers, copy_bytes};
 use crate::migration::state::Selection;
 use crate::migration::tree_user;
@@ -28,6 +29,9 @@ use crate::worker::{Lost, Worker};
 
 /// Total size of the files in one request. Leaves space for the rest of the message.
 const MAX_NAMED_BYTES: usize = messages::MAX_MESSAGE_BYTES - 64 * 1024;
+/// A larger file of a file server gets no hash for a live move. Both nodes would have to fetch all of it, and the libraries of
+/// PyTorch have gigabytes. The target recognises it by its inode.
+const MAX_SERVED_BYTES: u64 = 32 << 20;
 
 /// A regular file of one of the processes.
 struct Used {
@@ -92,14 +96,17 @@ impl Used {
         reading: &mut Reading<'_>,
         servers: &Servers,
         worker: Option<&Worker>,
+        to: Medium,
     ) -> (FileId, messages::File) {
-        let content = worker
-            .filter(|_| self.may_be_equal)
-            .and_then(|worker| self.content(reading, worker));
         let identity = servers.identity(self.device(), &self.metadata.clone().into());
+        let identity = identity.filter(|_| !self.is_deleted && self.may_be_equal);
+        let is_known =
+            to == Medium::Node && identity.is_some() && self.metadata.len() > MAX_SERVED_BYTES;
+        let content = worker
+            .filter(|_| self.may_be_equal && !is_known)
+            .and_then(|worker| self.content(reading, worker));
         let file = messages::File {
-            identity: identity
-                .filter(|_| content.is_none() && !self.is_deleted && self.may_be_equal),
+            identity: identity.filter(|_| content.is_none()),
             path: self.path,
             sha256: content.map(|c| c.0.to_vec()).unwrap_or_default(),
             size: content.map_or(self.metadata.len(), |c| c.1),
@@ -188,7 +195,8 @@ pub(super) async fn mapped_files(
         let (mut all, mut named, mut rest) = (Vec::new(), 0, 0_u64);
         for file in used {
             if named < MAX_NAMED_BYTES && all.len() + 1 < messages::MAX_FILES {
-                let (id, file) = file.describe(reading, &servers, worker.as_ref());
+                let (id, file) =
+                    file.describe(reading, &servers, worker.as_ref(), selection.intent.to);
                 named += file.encoded_len() + 4;
                 all.push((id, file));
             } else {
