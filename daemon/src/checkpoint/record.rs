@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use prost::Message;
+use ssi::proto::local_files::is_local as is_temporary;
 use ssi::proto::migration::Contents;
 use ssi::proto::uapi::{ConnectionEnds, Reason};
 use ssi::proto::wire::{self, Kind};
@@ -218,6 +219,16 @@ impl Recording<'_> {
         }
         self.detail.groups = summary.supplementary.iter().copied().collect();
         summary.plan(self.plan);
+        let is_made_again = |path: &&Vec<u8>| is_temporary(path) && !path.starts_with(b"/var/tmp");
+        for name in summary.half_listed.iter().filter(is_made_again) {
+            let name = shown(name);
+            let note = format!(
+                "it has listed a part of {name}, whose order a boot may change. Then it resumes only with --accept {name}"
+            );
+            self.plan
+                .about("temporary_files")
+                .tell(Fate::Changed, &name, [note]);
+        }
         let rights = Rights {
             view: self.noting.view,
             summary,
@@ -341,20 +352,31 @@ impl Recording<'_> {
         Ok(())
     }
 
-    /// Notes the mounts without which the program does not start. A park names those that its user has to make again.
+    /// Notes the mounts without which the program does not start. A park names those that its user has to make or fill again.
     fn note_mount_points(&mut self, summary: &Summary) -> Result<()> {
         let all = unum_api::mounts::own()?;
         let mentioned = mount_points::mentioned_on_fuse(&all, &summary.pids);
         let mut used = self.detail.paths_in_use();
         let open = summary.directories.keys();
         used.extend(mentioned.iter().chain(open).map(Vec::as_slice));
+        let emptied = mount_points::emptied(&all, &used);
         self.detail.mount_points = mount_points::in_use(&all, &used);
+        let returns = self.plan.intent.returns;
+        for path in emptied.into_iter().filter(|_| returns) {
+            let name = shown(path);
+            let note = format!(
+                "it loses its files in {name}, which is in memory. After a boot it waits until they are put back"
+            );
+            self.plan
+                .about("shared_files")
+                .tell(Fate::Lost, &name, [note]);
+        }
         let is_used = |path: &[u8]| self.detail.mount_points.iter().any(|one| one.path == path);
         let uid = self.head.uid;
         let own = all
             .iter()
             .filter(|one| uid != 0 && is_of_user(one, uid) && is_used(&one.path));
-        let notes = own.filter(|_| self.plan.intent.returns).map(|one| {
+        let notes = own.filter(|_| returns).map(|one| {
             format!(
                 "after a boot it waits until its user mounts {} again",
                 shown(&one.path)

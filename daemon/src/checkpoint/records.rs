@@ -59,6 +59,8 @@ pub(super) struct Summary {
     pub by_path: BTreeMap<u32, ByPath>,
     /// The open directories, each with whether it is being listed.
     pub directories: BTreeMap<Vec<u8>, bool>,
+    /// Those of them that have been listed only in part.
+    pub half_listed: BTreeSet<Vec<u8>>,
     /// The files in `/dev/shm` that the module creates.
     pub shared_names: Vec<Vec<u8>>,
     /// Whether the standard output or error of a process leads to something that stays behind, and a file can take its place.
@@ -292,6 +294,9 @@ impl Summary {
                 _ if self.is_needless(name) => {}
                 Some(FileKind::Directory) => {
                     *self.directories.entry(name.to_vec()).or_default() |= file.pos.get() != 0;
+                    // The ID is 1 more than a hash of the next names, which is 0 at the end.
+                    self.half_listed
+                        .extend((file.id.get() > 1).then(|| name.to_vec()));
                 }
                 Some(FileKind::Regular) if file.mode.get() != DEAD_MODE => {
                     return Err(about_file(

@@ -2,7 +2,7 @@
 
 //! Tells who has the other ends of TCP connections. Blocks.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::service::Service;
@@ -33,17 +33,27 @@ pub fn listens(reached: &Reached, port: u16) -> bool {
 
 /// The connections that lead to these processes.
 pub fn reaching(pids: impl Iterator<Item = u32>) -> Reached {
-    let local = tcp::all().into_iter().filter_map(|one| match one.state {
-        LISTENING => Some((one.ino, to_listener(one.own.port()))),
-        _ => one
-            .peer
-            .ip()
-            .is_loopback()
-            .then_some((one.ino, (one.peer, one.own))),
-    });
-    let local = HashMap::<_, _>::from_iter(local);
+    let mut local = tcp::all();
+    local.retain(|one| one.state == LISTENING || one.peer.ip().is_loopback());
     let sockets = pids.take_while(|_| !local.is_empty()).flat_map(sockets_of);
-    sockets.filter_map(|ino| local.get(&ino).copied()).collect()
+    leading_to(&local, &sockets.collect())
+}
+
+/// The same for the sockets among `local` that have these inode numbers. A port on which others listen too does not count: its
+/// connections may be theirs.
+fn leading_to(local: &[Socket], sockets: &HashSet<u64>) -> Reached {
+    let name = |one: &Socket| match one.state {
+        LISTENING => to_listener(one.own.port()),
+        _ => (one.peer, one.own),
+    };
+    let named = |is_theirs| {
+        let some = local.iter();
+        Reached::from_iter(
+            some.filter(|one| sockets.contains(&one.ino) == is_theirs)
+                .map(name),
+        )
+    };
+    &named(true) - &named(false)
 }
 
 /// The inode numbers of the connections that other machines or the `programs` have made.
@@ -90,5 +100,15 @@ mod tests {
         assert_eq!(accepted(&all, &Reached::new()), [7].into());
         let programs = [(all[2].own, all[2].peer)].into();
         assert_eq!(accepted(&all, &programs), [7, 8].into());
+    }
+
+    #[test]
+    fn a_listener_on_another_address_does_not_stand_for_the_port() {
+        let all = tcp::parse(
+            "0: 010200C0:0001 00000000:0000 0A 0 0 0 0 0 6
+            1: 0100007F:0001 00000000:0000 0A 0 0 0 0 0 7",
+        );
+        assert!(!listens(&leading_to(&all, &[6].into()), 1));
+        assert!(listens(&leading_to(&all, &[6, 7].into()), 1));
     }
 }

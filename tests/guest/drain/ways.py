@@ -108,6 +108,69 @@ def fifo():
     assert select.select([fd], [], [], 30)[0] and os.read(fd, 9) == b""
 
 
+def control():
+    """A named pipe that waits for its first writer."""
+    os.mkfifo("/tmp/control")
+    fd = os.open("/tmp/control", os.O_RDONLY | os.O_NONBLOCK)
+    yield
+    assert not select.select([fd], [], [], 0)[0]
+    os.close(os.open("/tmp/control", os.O_WRONLY | os.O_NONBLOCK))
+    assert select.select([fd], [], [], 0)[0] and os.read(fd, 9) == b""
+
+
+def no_watches():
+    """An inotify file that gets its first watch later."""
+    fd = libc.inotify_init()
+    yield
+    os.mkdir("/tmp/watched")
+    assert libc.inotify_add_watch(fd, b"/tmp/watched", 0x100) == 1
+    os.mkdir("/tmp/watched/new")
+    assert b"new" in os.read(fd, 99)
+
+
+def clamped():
+    """Sockets without a connection keep the limit of their window."""
+    sockets = socket.socket(), socket.create_server(("127.0.0.1", 0))
+    for one in sockets:
+        one.setsockopt(socket.IPPROTO_TCP, socket.TCP_WINDOW_CLAMP, 40000)
+    yield
+    assert [one.getsockopt(socket.IPPROTO_TCP, socket.TCP_WINDOW_CLAMP) for one in sockets] == [40000] * 2
+
+
+def full():
+    """A connection whose buffers are full. Its reader still opens the window for whole segments."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 100_000)
+        sender = socket.create_connection(server.getsockname())
+        reader = server.accept()[0]
+    sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 100_000)
+    sent = sender.send(bytes(1 << 20), socket.MSG_DONTWAIT)
+    yield
+    sent_segment, _ = struct.unpack_from("2I", sender.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 24), 16)
+    _, expected_segment = struct.unpack_from("2I", reader.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 24), 16)
+    assert 2 * expected_segment >= sent_segment, (expected_segment, sent_segment)
+    assert len(reader.recv(sent, socket.MSG_WAITALL)) == sent
+
+
+def links():
+    """A file that is open under two names."""
+    written = os.open("/tmp/link-1", os.O_RDWR | os.O_CREAT, 0o600)
+    os.write(written, b"old")
+    os.link("/tmp/link-1", "/tmp/link-2")
+    read = os.open("/tmp/link-2", os.O_RDONLY)
+    yield
+    os.write(written, b"new")
+    assert (os.read(read, 9), os.fstat(read).st_nlink) == (b"oldnew", 2)
+
+
+def core_filter():
+    with open("/proc/self/coredump_filter", "w") as file:
+        file.write("0x7")
+    yield
+    with open("/proc/self/coredump_filter") as file:
+        assert file.read() == "00000007\n"
+
+
 def reset():
     """Ends of socket pairs whose peers were closed with data unread."""
     ends = []

@@ -5,7 +5,7 @@
 use anyhow::{Result, ensure};
 
 use super::{as_user, end_jobs, job, must_say, remove_leftovers, spawn};
-use crate::harness::cluster::{Cluster, N1, N2, Node};
+use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
 use crate::harness::members::boot;
 use crate::harness::suite::{Leg, Test};
 
@@ -36,7 +36,7 @@ const WITHOUT_HOME: &[Way] = &[Drain, BringBack, Suspend, Checkpoint, Boot, Park
 const WITH_NFS: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint];
 
 /// Calls of functions of the script, with the ways after which their checks pass.
-const TABLE: [(&str, &[Way]); 25] = [
+const TABLE: [(&str, &[Way]); 31] = [
     ("scratch()", WITHOUT_HOME),
     ("orphan()", ALL),
     ("log('/tmp')", WITHOUT_HOME),
@@ -46,6 +46,15 @@ const TABLE: [(&str, &[Way]); 25] = [
     ("linkable('/var/tmp')", ALL),
     ("counters()", WITHOUT_HOME),
     ("fifo()", ALL),
+    ("control()", WITHOUT_HOME),
+    ("no_watches()", WITHOUT_HOME),
+    ("clamped()", ALL),
+    ("full()", ALL),
+    ("core_filter()", ALL),
+    (
+        "links()",
+        &[Migrate, Drain, BringBack, Suspend, Checkpoint, Boot, Park],
+    ),
     ("reset()", ALL),
     ("relative('/tmp')", ALL),
     ("relative('/nfs/user')", WITH_NFS),
@@ -79,6 +88,8 @@ pub(crate) fn tests() -> Vec<Test> {
         of("ways-park", Park, Leg::Single),
         of("ways-protect", Protect, Leg::Single),
         Test::new("ways-guards", guards).on(Leg::Nfs),
+        Test::new("ways-large-library", large_library).on(Leg::Nfs),
+        Test::new("ways-late-listener", late_listener),
     ]
 }
 
@@ -188,6 +199,51 @@ fn keeps(cluster: &Cluster, way: Way) -> Result<()> {
     let end_syslog = "fuser -sk /run/syslog; rm -f /dev/log /run/syslog";
     cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, end_syslog))?;
     clear().map(drop)
+}
+
+/// The target maps a large library in `/home` without reading it, and without a copy.
+fn large_library(cluster: &Cluster) -> Result<()> {
+    const FILE: &str = "/nfs/user/large-library";
+    const READ_BYTES: &str = "awk '$1 == \"bytes:\" { sum += $2 } END { print sum }' /proc/self/mountstats";
+    as_user(cluster, N1, &format!("truncate -s 40M {FILE}"))?;
+    let map = format!(
+        "import mmap\nwith open('{FILE}') as file: kept = mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE, trackfd=False)"
+    );
+    let pid = job(cluster, &map, "time.sleep(999)")?;
+    let read = || Ok::<u64, anyhow::Error>(cluster.sh(N2, READ_BYTES)?.parse()?);
+    let before = read()?;
+    as_user(cluster, N1, &format!("ssictl migrate {pid} --to n2 --wait"))?;
+    let bytes = read()? - before;
+    ensure!(bytes < 1 << 20, "n2 has read {bytes} bytes");
+    let look = format!(
+        "grep -c \" $(stat -c %i {FILE}) .*{FILE}$\" /proc/{pid}/maps; kill {pid}; rm {FILE}"
+    );
+    let found = as_user(cluster, N2, &look)?;
+    ensure!(found == "1", "it has {found} mappings of the file");
+    Ok(())
+}
+
+/// A program binds a socket in a new directory of its host, as each epoch of PyTorch's loader does. It reaches that after further moves.
+fn late_listener(cluster: &Cluster) -> Result<()> {
+    const BEGIN: &str = "import signal, socket; signal.pthread_sigmask(0, [10])";
+    const REST: &str = "signal.sigwait([10]); os.mkdir('/tmp/late')
+server = socket.create_server('/tmp/late/socket', family=socket.AF_UNIX)
+for step in range(9):
+    with socket.socket(socket.AF_UNIX) as client:
+        client.connect('/tmp/late/socket'); server.accept()[0].close()
+    with open('/proc/self/comm', 'w') as name: name.write(f'job{step}')
+    signal.sigwait([10])";
+    let pid = job(cluster, BEGIN, REST)?;
+    for (step, to) in [N2, N3, N1].into_iter().enumerate() {
+        as_user(cluster, N1, &format!("ssictl migrate {pid} --to {to}"))?;
+        let connects = format!(
+            "kill -USR1 {pid}; until grep -qx job{step} /proc/{pid}/comm; do test -e /proc/{pid}/exe || exit; sleep 0.2; done"
+        );
+        as_user(cluster, to, &connects)?;
+    }
+    as_user(cluster, N1, &format!("kill {pid}"))?;
+    let clear = |on| remove_leftovers(cluster, on);
+    cluster.on_all(&cluster.nodes(), clear).map(drop)
 }
 
 /// No image gets a deleted file that an outsider has open, or one of root that the user may only write.

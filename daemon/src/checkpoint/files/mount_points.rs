@@ -2,7 +2,10 @@
 
 //! Keeps a stored program from starting in a bare mount point, where it would miss its files and write to another disk.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use ssi::proto::local_files::is_local as is_temporary;
 
 use super::View;
 use super::plan::Occasion;
@@ -17,12 +20,30 @@ use crate::transport::messages::Prepare;
 const WITHOUT_DATA: [&str; 3] = ["tmpfs", "ramfs", "autofs"];
 const OF_KERNEL: [&str; 3] = ["/proc", "/sys", "/dev"];
 
+fn mount_of<'a>(all: &'a [Mounted], path: &Path) -> Option<&'a Mounted> {
+    let above = all.iter().filter(|one| path.starts_with(one.place()));
+    above.max_by_key(|one| one.path.len())
+}
+
+/// The mounts in memory on which the paths `used` are, and whose files neither a park saves nor the boot makes again.
+pub(in crate::checkpoint) fn emptied<'a>(all: &'a [Mounted], used: &[&[u8]]) -> BTreeSet<&'a [u8]> {
+    let paths = used.iter().filter(|path| !is_temporary(path));
+    let mounts = paths.filter_map(|path| mount_of(all, &proc::path(path)));
+    let is_emptied = |mount: &&Mounted| {
+        let mut of_system = OF_KERNEL.iter().chain(&["/run"]);
+        ["tmpfs", "ramfs"].contains(&mount.fs_type.as_str())
+            && mount.path != b"/"
+            && !of_system.any(|top| mount.place().starts_with(top))
+    };
+    let emptied = mounts.filter(is_emptied);
+    emptied.map(|mount| mount.path.as_slice()).collect()
+}
+
 /// The mounts on which the paths `used` are, except for the root.
 pub(in crate::checkpoint) fn in_use(all: &[Mounted], used: &[&[u8]]) -> Vec<MountPoint> {
     let mut points = Vec::new();
     for path in used.iter().map(|path| proc::path(path)) {
-        let above = all.iter().filter(|one| path.starts_with(one.place()));
-        if let Some(mount) = above.max_by_key(|one| one.path.len())
+        if let Some(mount) = mount_of(all, &path)
             && mount.path != b"/"
             && !WITHOUT_DATA.contains(&mount.fs_type.as_str())
             && !OF_KERNEL.iter().any(|top| path.starts_with(top))
@@ -59,7 +80,7 @@ pub(in crate::checkpoint) fn own_fuse(request: &Prepare) -> Result<Vec<PathBuf>>
 /// The paths on FUSE in the arguments and the environment of these processes. No boot mounts those again, and a job may open its files only later.
 pub(in crate::checkpoint) fn mentioned_on_fuse(
     all: &[Mounted],
-    pids: &std::collections::BTreeSet<u32>,
+    pids: &BTreeSet<u32>,
 ) -> Vec<Vec<u8>> {
     let is_fuse = |one: &&Mounted| one.fs_type == "fuse" || one.fs_type.starts_with("fuse.");
     let mounts = Vec::from_iter(all.iter().filter(is_fuse));
@@ -112,10 +133,13 @@ mod tests {
 4 3 0:4 / /home rw - nfs4 a rw\n\
 5 1 8:5 / /data rw - ext4 a rw\n\
 6 5 8:6 / /data/a rw - xfs a rw\n\
-7 1 0:7 / /dev/pts rw - devpts a rw\n",
+7 1 0:7 / /dev/pts rw - devpts a rw\n\
+8 1 0:8 / /mnt/fast rw - tmpfs a rw\n",
         );
-        let used = "/tmp/x /home/x /home/y /data/a /database /dev/pts/1".split(' ');
-        let found = in_use(&all, &Vec::from_iter(used.map(str::as_bytes)));
+        let used = "/tmp/x /home/x /home/y /data/a /database /dev/pts/1 /mnt/fast/x".split(' ');
+        let used = Vec::from_iter(used.map(str::as_bytes));
+        assert_eq!(emptied(&all, &used), [&b"/mnt/fast"[..]].into());
+        let found = in_use(&all, &used);
         let found = Vec::from_iter(found.iter().map(|one| (shown(&one.path), one.is_shared)));
         assert_eq!(found, [("/home".into(), true), ("/data/a".into(), false)]);
     }

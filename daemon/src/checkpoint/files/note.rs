@@ -12,10 +12,10 @@ use ssi::proto::uapi::{FileId, MAX_MARKS};
 use zerocopy::IntoBytes;
 
 use super::closed::is_unfinished;
-use super::saved::save;
+use super::saved::{describe, save};
 use super::{MAX_BYTES, View, hash};
 use crate::checkpoint::error::{Result, about_file};
-use crate::checkpoint::format::{Detail, Kept, Open, Use};
+use crate::checkpoint::format::{Detail, Kept, Open, Saved, Use};
 use crate::checkpoint::records::Summary;
 use crate::checkpoint::store::{Claim, hex, sha256};
 use crate::checkpoint::writer::Writer;
@@ -104,6 +104,17 @@ pub(in crate::checkpoint) fn keep_mapped(
         detail.request.files.push(file);
     }
     Ok(named)
+}
+
+/// The other name under which the image has saved an open file already.
+fn first_name(detail: &Detail, file: &Open) -> Option<Vec<u8>> {
+    let is_same = |other: &&Open| (other.ino, other.born_ns) == (file.ino, file.born_ns);
+    let mut names = detail.open.iter().filter(is_same).map(|other| &other.path);
+    let first = names.find(|path| {
+        let mut saved = detail.saved.iter();
+        saved.any(|one| one.path == **path && one.has_contents())
+    });
+    first.cloned()
 }
 
 /// What is to be noted of open files.
@@ -203,7 +214,15 @@ impl Noting<'_> {
             open.set_used(one.used);
             (open.bytes, open.modified_ns) = (state.bytes, state.changed_ns);
             open.hash = hash(file.as_ref(), state.bytes);
-            if let Some(file) = file.as_ref().filter(|_| is_saved) {
+            // A restart may have to put one name back without the other.
+            let may_go_back = open.goes_back || may_move || self.is_crossing;
+            let may_be_link = is_saved && !may_go_back && found.nlink > 1;
+            if let Some(link) = may_be_link.then(|| first_name(detail, &open)).flatten() {
+                detail.saved.push(Saved {
+                    link,
+                    ..describe(self.view, path, &found, None)
+                });
+            } else if let Some(file) = file.as_ref().filter(|_| is_saved) {
                 save(
                     self.view,
                     to,

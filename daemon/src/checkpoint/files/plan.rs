@@ -334,7 +334,9 @@ impl<'a> Planner<'a> {
             Now::Missing if can_begin => Action::Refuse(
                 "is missing: restore it, or begin an empty one with --accept FILE".into(),
             ),
-            Now::Missing => Action::Refuse("is missing: restore it".into()),
+            Now::Missing => Action::Refuse(
+                "is missing: restore it, or resume with --accept FILE, after which each use of it fails".into(),
+            ),
             _ if is_rotated && own.is_some() => {
                 Action::TakeAndSay("was rotated or has changed, and it appends to the present one")
             }
