@@ -8,7 +8,7 @@
 //	LINE NODE NODE RESULT		for each line: where it began, where it ended, and what it returned
 //	end HOW				for each program: well, badly, died or hung
 //
-// At `move drain` and `move park`, the result is `waits`: the test moves all actors, and then sends the signal WAKE.
+// At `move drain`, `move park` and `move edge`, the result is `waits`: the test moves all actors, and then sends the signal WAKE.
 // A wait in a program fails after PATIENCE seconds.
 
 #include "guest.h"
@@ -56,7 +56,7 @@
 
 static enum progress progress[ACTORS];
 // A pidfd of the root of the family.
-static int root_fd;
+static int root_fd, home_fd;
 // The process that stores the conductor, and the signal with which the two take turns.
 static pid_t storer;
 static sigset_t wake;
@@ -137,6 +137,8 @@ static const char *ask(const char *method, const char *parameters)
 
 static void move_to(int number, const char *target)
 {
+	// An edge node takes no pidfd.
+	bool closes = strcmp(target, "edge") == 0;
 	char parameters[64];
 
 	if (target[0] == 'n') {
@@ -144,11 +146,17 @@ static void move_to(int number, const char *target)
 		printf("%d - - %s\n", number, ask("Migrate", parameters));
 		return;
 	}
+	if (closes)
+		must(close(root_fd) == 0 && close(home_fd) == 0);
 	if (!storer)
 		printf("%d - - waits\n", number);
 	fflush(stdout);
 	must(!storer || sigqueue(storer, WAKE, (union sigval){ number }) == 0);
 	must(TEMP_FAILURE_RETRY(sigwaitinfo(&wake, NULL)) == WAKE);
+	if (closes) {
+		home_fd = syscall(SYS_pidfd_open, pids[HOME], 0);
+		root_fd = syscall(SYS_pidfd_open, pids[ROOT], 0);
+	}
 }
 
 // Runs all lines but the first. Returns NULL, or why the program did not get to its end.
@@ -198,7 +206,6 @@ static int remove_one(const char *path, const struct stat *, int, struct FTW *)
 
 static const char *run_program(int count)
 {
-	struct pollfd home = { .events = POLLIN };
 	const char *trouble;
 	int status;
 
@@ -216,14 +223,14 @@ static const char *run_program(int count)
 		sigprocmask(SIG_UNBLOCK, &wake, NULL);
 		be_home();
 	}
-	home.fd = syscall(SYS_pidfd_open, pids[HOME], 0);
-	must(home.fd >= 0);
+	home_fd = syscall(SYS_pidfd_open, pids[HOME], 0);
+	must(home_fd >= 0);
 	root_fd = -1;
 
 	trouble = conduct(count);
 	for (int i = 0; i < ACTORS && !trouble; i++)
 		close(orders[i][1]);
-	if (!trouble && poll(&home, 1, 3 * patience * 1000) == 0)
+	if (!trouble && poll(&(struct pollfd){ home_fd, POLLIN, 0 }, 1, 3 * patience * 1000) == 0)
 		trouble = "hung";
 	for (int i = ACTORS - 1; i >= 0 && trouble; i--)
 		if (pids[i])

@@ -4,7 +4,7 @@
 //! beside it.
 
 pub mod branch;
-mod guests;
+pub(crate) mod guests;
 
 use std::thread::sleep;
 use std::time::Duration;

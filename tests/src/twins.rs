@@ -22,6 +22,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::harness::cluster::{Cluster, Kind, N1, top};
 use crate::harness::host::{self, Output};
 use crate::harness::suite::{Leg, Test};
+use crate::sites::guests::with_laptop;
 use allowed::Allowed;
 use compare::{Counts, INSIDE_CALLS, MOVES, REFUSED, Trace, Twins};
 use generate::{Place, generate};
@@ -48,6 +49,7 @@ const DRAINED: &[Place<'_>] = &[
     place("/tmp", "drained stored tmpfs", 1),
 ];
 const PARKED: &[Place<'_>] = &[place("/tmp", "parked stored tmpfs", 1)];
+const EDGE: &[Place<'_>] = &[place("/tmp", "edge stored tmpfs", 1)];
 const BOUNDARY: &[Place<'_>] = &[place("/tmp", "boundary tmpfs", 3)];
 const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
@@ -56,6 +58,8 @@ const PROGRAMS: &[&str] = &[
     "aio",
     "background",
     "broken-sockets",
+    "child-signal",
+    "continued",
     "faulty-write",
     "faulty-write-tmpfs",
     "landlock",
@@ -68,6 +72,7 @@ const PROGRAMS: &[&str] = &[
     "shared-append",
     "small-kinds",
     "socket-filter",
+    "stopped-job",
 ];
 
 /// How many twins one command runs.
@@ -75,7 +80,7 @@ const BATCH: usize = 2;
 /// How many commands run at a time. A single one would leave the CPUs idle while the nodes wait for each other.
 const COMMANDS: usize = 3;
 /// How many twins are drained or parked together.
-const TOGETHER: usize = 4;
+const TOGETHER: usize = 8;
 /// A long run says how far it is after so many twins.
 const PROGRESS: usize = 20;
 /// A test ends when so many twins have differed.
@@ -130,6 +135,10 @@ pub fn tests() -> Vec<Test> {
         Test::new("stored-twins-new", |c| with_new_seeds(c, STORED, 20)),
         Test::new("drained-twins-new", |c| with_new_seeds(c, DRAINED, 4)),
         Test::new("parked-twins-new", |c| with_new_seeds(c, PARKED, 4)).on(Leg::Single),
+        Test::new("edge-twins-new", |c| {
+            with_laptop(c, || with_new_seeds(c, EDGE, 4))
+        })
+        .on(Leg::Far),
     ];
     legs.into_iter()
         .flat_map(of_leg)
@@ -181,8 +190,8 @@ fn compare_all(programs: &[Program], output: &str) -> Result<Vec<Twins>> {
 
 /// Runs twins on n1, as the ordinary user.
 fn run(cluster: &Cluster, programs: &[Program], patience: u64) -> Result<Vec<Twins>> {
-    if machine::is_needed(programs) {
-        return compare_all(programs, &machine::run(cluster, programs)?);
+    if let Some(way) = machine::way_of(programs) {
+        return compare_all(programs, &machine::run(cluster, way, programs)?);
     }
     let path = cluster.program(Kind::Static, "twin", &cluster.nodes())?;
     let is_bound = programs
@@ -217,9 +226,9 @@ fn run_seeds(
 ) -> Result<()> {
     let table = Table::read()?;
     let next = AtomicUsize::new(0);
-    let (size, commands) = match machine::is_needed(&[generate(&table, places, 0)]) {
-        true => (TOGETHER, 1),
-        false => (BATCH, COMMANDS),
+    let (size, commands) = match machine::way_of(&[generate(&table, places, 0)]) {
+        Some(_) => (TOGETHER, 1),
+        None => (BATCH, COMMANDS),
     };
     let run_next = || {
         let batch = seeds
@@ -277,7 +286,7 @@ fn agree(cluster: &Cluster, places: &[Place<'_>], seeds: &[u64]) -> Result<()> {
     let has = |what| counts.keys().any(|key| key.starts_with(what));
     ensure!(moved * 2 > done, "too few twins have moved");
     let is_varied = done < 10
-        || matches!(name, "drained" | "parked")
+        || matches!(name, "drained" | "parked" | "edge")
         || (has(INSIDE_CALLS) || places[0].nodes == 1) && has(REFUSED);
     ensure!(is_varied, "no move was inside a call, or none was refused");
     Ok(())
@@ -305,7 +314,7 @@ fn replay(cluster: &Cluster, paths: impl Iterator<Item = impl AsRef<Path>>) -> R
 fn explain(cluster: &Cluster, name: &str, twins: &Twins) -> Result<String> {
     let first = &twins.differences[0];
     let mut best = twins.clone();
-    let is_slow = machine::is_needed(std::slice::from_ref(&twins.program));
+    let is_slow = machine::way_of(std::slice::from_ref(&twins.program)).is_some();
     if is_slow || setting("TWINS_SHRINK")? == Some(0) || cluster.check_news().is_err() {
         return Ok(format!("{}: {}: {first}", save(name, twins)?, first.line));
     }

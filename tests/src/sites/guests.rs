@@ -14,7 +14,8 @@ pub(super) fn steps(c: &Cluster, pid: &str, all: &[(Node, &str)]) -> Result<()> 
         .try_for_each(|(on, text)| sh(c, *on, &format!("pid={pid}; {text}")).map(drop))
 }
 
-fn with_laptop(c: &Cluster, test: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Has n4 be the edge node `laptop` during a test.
+pub(crate) fn with_laptop(c: &Cluster, test: impl FnOnce() -> Result<()>) -> Result<()> {
     join(c, N4, "--edge --users user", "laptop")?;
     test()?;
     until(

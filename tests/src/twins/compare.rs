@@ -155,8 +155,8 @@ impl Twins {
         let mut count = |what: &str| *counts.entry(what.into()).or_default() += 1;
         // Where the family has to be after a move.
         let mut node = None;
-        // Drains take all actors to n2 and back in turn.
-        let mut is_drained = false;
+        // Drains take all actors to n2 and back in turn, and moves to the edge node to n4.
+        let mut away = None;
         // The end of the program counts as a line that has no answer.
         for (number, line) in program.lines().chain(["the end"]).enumerate().skip(1) {
             let mut differs = |field: &str, unmoved: &str, moved: &str| {
@@ -174,7 +174,11 @@ impl Twins {
                 ([_, Some(answer)], Some(target)) => match refusal_in(&answer.text) {
                     Ok(None) => {
                         node = Some(target).filter(|name| name.starts_with('n'));
-                        is_drained ^= target == "drain";
+                        away = match (target, away) {
+                            ("drain", None) => Some("n2"),
+                            ("edge", None) => Some("n4"),
+                            _ => None,
+                        };
                         count(MOVES);
                     }
                     Ok(Some(reason)) => count(&format!("{REFUSED} {reason}")),
@@ -183,9 +187,7 @@ impl Twins {
                 ([Some(expected), Some(answer)], None) => {
                     count("calls");
                     let place = node.filter(|_| !line.starts_with("home: "));
-                    let place = place
-                        .or(is_drained.then_some("n2"))
-                        .unwrap_or(&expected.began);
+                    let place = place.or(away).unwrap_or(&expected.began);
                     if answer.began != answer.ended {
                         count(INSIDE_CALLS);
                     } else if answer.began != place && !line.contains(": start ") {

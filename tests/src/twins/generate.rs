@@ -17,7 +17,7 @@ pub struct Place<'a> {
     /// For the conditions in the tables.
     pub tags: &'a str,
     /// The program moves among the nodes from n1 to this one. If that is n1, it is suspended and checkpointed instead,
-    /// or `drained` or `parked` as the tags say.
+    /// or is `drained`, `parked` or sent to an `edge` node, as the first tag says.
     pub nodes: usize,
 }
 
@@ -82,6 +82,10 @@ pub fn generate(table: &Table, places: &[Place<'_>], seed: u64) -> Program {
             tags.push(circumstance.into());
         }
     }
+    // A refused program would end with its machine.
+    if place.tags.starts_with("drained") || place.tags.starts_with("parked") {
+        tags.retain(|tag| tag != "refused");
+    }
     let mut generator = Generator {
         table,
         random,
@@ -144,8 +148,7 @@ impl Generator<'_> {
         }
         if subject != "young" {
             self.stretch();
-            // A refused program would end with its machine.
-            if self.is("refused") && !self.is("drained") && !self.is("parked") {
+            if self.is("refused") {
                 self.push_move(true);
             }
             self.push_move(false);
@@ -221,6 +224,7 @@ impl Generator<'_> {
         let is_outside = tags.iter().any(|tag| tag == "outside");
         // All actors are stored together.
         let (origin, fate) = match (self.is("stored"), is_outside) {
+            (true, _) if self.is("edge") => ("", "_stored_edge"),
             (true, _) => ("", "_stored"),
             (_, true) => ("outside_", ""),
             _ => ("", ""),
@@ -274,6 +278,7 @@ impl Generator<'_> {
             *line = match self.nodes {
                 1 if self.is("drained") => "move drain".into(),
                 1 if self.is("parked") => "move park".into(),
+                1 if self.is("edge") => "move edge".into(),
                 1 if self.random.one_in(3) => "move checkpoint".into(),
                 1 => "move suspend".into(),
                 _ => format!("move n{}", target + 1),
