@@ -30,6 +30,12 @@ function byUser(items, when) {
     return rows.length > 0 && table(["User", when === "before" ? "Would survive" : "Survived", "Harm"], h("tbody", {}, ...rows));
 }
 
+/**
+ * The warning that a job is ended, from the name of its first process on. The badge has the verb.
+ * @type {(warning: string, pid: number) => string}
+ */
+const withoutVerb = (warning, pid) => warning.replace(new RegExp(`^.*? ${pid} `), "");
+
 /** @type {(program: DrainedProgram) => BootItem} */
 const itemOf = ({ uid, pid, comm, to, why, reason }) =>
     ({ uid, pid, fate: to ? "resumed" : reason === "starts-anew" ? "warning" : "lost", text: `${comm}: ${why}` });
@@ -95,7 +101,7 @@ export function planServerReboot() {
             signal: dialog.signal,
             each({ program, warning, note, uid, ends }) {
                 if (program) items.push(itemOf(program));
-                if (warning) items.push({ uid, pid: ends, fate: ends ? "lost" : "warning", text: warning });
+                if (warning) items.push({ uid, pid: ends, fate: ends ? "lost" : "warning", text: ends ? withoutVerb(warning, ends) : warning });
                 if (note) notes.push(note);
                 redraw();
             },

@@ -17,7 +17,7 @@ use unum_api::failure::{Failure, Refusal};
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::base::machine::how_to_load_module;
+use crate::base::next_kernel::how_to_get_module;
 pub use crate::module::events::Event;
 pub(crate) use crate::module::events::event;
 use crate::module::events::{listen, refusal};
@@ -43,8 +43,8 @@ const REQUEST_BYTES: usize = 2 * uapi::MAX_VALUE_BYTES + 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The module is not loaded.
-    #[error("the module ssi is not loaded: {}", how_to_load_module())]
-    NotLoaded(#[source] netlink::Error),
+    #[error("the module ssi is not loaded: {}", how_to_get_module())]
+    NotLoaded(netlink::Error),
     /// The module speaks a version of the netlink protocol that this daemon does not.
     #[error(
         "the module speaks version {module} of the netlink protocol, this daemon version {daemon}: update the older one"

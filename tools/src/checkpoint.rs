@@ -180,6 +180,9 @@ fn cost(image: &Image) -> String {
     )
 }
 
+/// The kind of an image without a program.
+const FILES: &str = "files";
+
 fn tell(
     reply: ImageReply,
     output: Output,
@@ -191,6 +194,9 @@ fn tell(
     }
     for note in &image.notes {
         out::note(&format!("note: {}", printable(note)));
+    }
+    if image.kind == FILES {
+        return out::line("the temporary files are back");
     }
     out::line(&format!(
         "{} {} {}",
@@ -307,7 +313,10 @@ fn list(socket: &Path, output: Output) -> Result<(), Fail> {
             node,
             made,
             size(i),
-            i.comm.escape_debug().to_string(),
+            match i.kind == FILES {
+                true => "(temporary files of parked programs)".to_owned(),
+                false => i.comm.escape_debug().to_string(),
+            },
         ]);
     }
     out::print(&table)?;

@@ -177,7 +177,7 @@ pub(crate) enum Command {
     Uncordon(NodeUncordon),
     /// Tell whether the cluster is ready for a reboot of its nodes, and what to do if not. The exit status is 1 if it is not
     Check(Check),
-    /// Prove that a program survives a suspend on this machine, and a move to each other node. The exit status is 1 if it does not
+    /// Prove that a program survives being stored on this machine, and a move to each other node. The exit status is 1 if it does not
     Selftest(Selftest),
     /// Manage the nodes of the cluster
     #[command(subcommand)]

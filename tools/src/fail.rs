@@ -149,7 +149,7 @@ impl Fail {
             varlink::Error::Connect(e) => Self::new(
                 NOT_RUNNING,
                 format!("cannot reach ssid on {}: {e}", socket.display()),
-                "start it with `systemctl start ssid` or `ssid`, or name its socket with --socket",
+                "after a boot it starts with the network; otherwise run `systemctl start ssid`, or name its socket with --socket",
             ),
             varlink::Error::Closed => {
                 Self::new(NOT_RUNNING, "ssid ended the connection", "its log says why")

@@ -16,10 +16,10 @@ use std::{env, fs};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use unum_api::NodesReply;
 use unum_api::admin::NOT_SAFE;
 use unum_api::check::Kernel;
-use unum_api::reboot::{BootItem, LastBootParameters, LastBootReply};
+use unum_api::reboot::{BootFate, BootItem, LastBootParameters, LastBootReply};
+use unum_api::{Node, NodesReply};
 
 use self::harm::{Accept, Harm, by_user, line};
 pub(crate) use self::schedule::{given_up, notice};
@@ -31,7 +31,7 @@ use crate::{ask, checkpoint, out, question};
 const UNIT: &str = "unum-reboot";
 /// systemd has this link while that unit runs.
 const RUNNING: &str = "/run/systemd/units/invocation:unum-reboot.service";
-pub(crate) const UNTESTED: &str = "the module has not passed its self-test: run `ssictl selftest`";
+pub(crate) const UNTESTED: &str = "the module has yet to pass its self-test: run `ssictl selftest`";
 const DAEMON_IN: Duration = Duration::from_secs(120);
 const PREPARING: &str = "get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager PreparingForShutdown";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -42,7 +42,7 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub(crate) struct Reboot {
     #[command(subcommand)]
     command: Option<RebootCommand>,
-    /// Show by user what would be lost. Nothing moves
+    /// Show by user what would be lost. Nothing changes
     #[arg(long, conflicts_with = "at")]
     dry_run: bool,
     /// Do nothing unless a new kernel, module or package needs a reboot
@@ -225,7 +225,7 @@ fn start_unit(
 /// Waits for the unit. This process may be parked meanwhile, so it keeps nothing open.
 fn follow(socket: &Path) -> Result<(), Fail> {
     out::line(&format!(
-        "the programs are being saved; `journalctl -fu {UNIT}` shows how far that is"
+        "the programs are being saved, as `journalctl -fu {UNIT}` shows, and then this machine reboots. Afterwards see `ssictl reboot status`"
     ))?;
     let boot = fs::read(BOOT_ID).ok();
     let Ok(invocation) = fs::read_link(RUNNING) else {
@@ -257,9 +257,9 @@ fn follow(socket: &Path) -> Result<(), Fail> {
 /// Saves the programs, and reboots. If that costs more than was accepted, they run on here instead.
 fn carry_out(socket: &Path, accept: Option<Accept>) -> Result<(), Fail> {
     let nodes = ask::once::<NodesReply>(socket, "Nodes", &json!({}));
-    let mut own = nodes.into_iter().flat_map(|reply| reply.nodes);
-    let uncordoned = own.find(|node| node.state == "self" && !node.cordoned);
-    let before = parked(socket)?;
+    let mut all = nodes.into_iter().flat_map(|reply| reply.nodes);
+    let own = all.find(|node| node.state == "self");
+    let before = parked(socket, own.as_ref())?;
     let mut harm = Harm::default();
     let done = harm
         .drain(socket, false, accept == Some(Accept::Losses))
@@ -274,29 +274,30 @@ fn carry_out(socket: &Path, accept: Option<Accept>) -> Result<(), Fail> {
             run(Command::new("systemctl").envs(plain).arg("reboot"))
         });
     done.map(drop).inspect_err(|_| {
-        if let Err(fail) = undo(socket, &before, uncordoned.map(|node| node.name)) {
+        if let Err(fail) = undo(socket, &before, own.as_ref()) {
             fail.report(false);
         }
     })
 }
 
-/// The IDs of the parked images. It waits for a daemon that is starting again.
-fn parked(socket: &Path) -> Result<BTreeSet<String>, Fail> {
+/// The IDs of the parked images of this machine, which is the node `own` or in no cluster. It waits for a daemon that is starting again.
+fn parked(socket: &Path, own: Option<&Node>) -> Result<BTreeSet<String>, Fail> {
     let began = Instant::now();
     loop {
         match checkpoint::all_images(socket) {
             Err(_) if began.elapsed() < DAEMON_IN => sleep(Duration::from_secs(1)),
             all => {
                 let parked = all?.into_iter().filter(|image| image.kind == "parked");
-                return Ok(parked.map(|image| image.id).collect());
+                let here = parked.filter(|image| own.is_none_or(|own| image.node == Some(own.id)));
+                return Ok(here.map(|image| image.id).collect());
             }
         }
     }
 }
 
 /// Resumes the programs that were not parked `before`, also those that a dying daemon has not reported. Brings back those that have
-/// left `node`.
-fn undo(socket: &Path, before: &BTreeSet<String>, node: Option<String>) -> Result<(), Fail> {
+/// left the node `own`, unless that was cordoned before.
+fn undo(socket: &Path, before: &BTreeSet<String>, own: Option<&Node>) -> Result<(), Fail> {
     let this = env::current_exe().map_err(|e| Fail::other(&e))?;
     let ssictl = |arguments: &[&str]| match run(Command::new(&this)
         .arg("--socket")
@@ -306,11 +307,11 @@ fn undo(socket: &Path, before: &BTreeSet<String>, node: Option<String>) -> Resul
         Ok(said) => out::note(&said),
         Err(fail) => out::note(fail.message()),
     };
-    for id in parked(socket)?.difference(before) {
+    for id in parked(socket, own)?.difference(before) {
         ssictl(&["resume", id]);
     }
-    if let Some(name) = node {
-        ssictl(&["node", "uncordon", &name, "--bring-back"]);
+    if let Some(node) = own.filter(|node| !node.cordoned) {
+        ssictl(&["node", "uncordon", &node.name, "--bring-back"]);
     }
     Ok(())
 }
@@ -336,6 +337,12 @@ fn status(socket: &Path, news: bool, output: Output) -> Result<(), Fail> {
         lines.push(by_user(&reply.items, false));
     } else if !news {
         lines.push("no reboot has moved, parked or ended a program that you may see".to_owned());
+    }
+    if news && rustix::process::geteuid().is_root() {
+        let all = last_boot(socket, false)?.items;
+        let waits = |item: &BootItem| item.fate == BootFate::Waits && item.uid != Some(0);
+        let text = "Programs of users have not resumed: see `ssictl reboot status`.";
+        lines.extend(all.iter().any(waits).then(|| text.to_owned()));
     }
     lines.extend(planned);
     lines.extend(given_up().filter(|_| !news));

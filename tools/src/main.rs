@@ -113,7 +113,13 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Shm(command) => shm::run(&command),
         Command::Migrate(a) => migrate::migrate(socket, &a),
         Command::Why(a) if a.reboot => return drain::why_reboot(socket, a.pid, a.output),
-        Command::Why(a) => migrate::why(socket, &a),
+        Command::Why(a) => match migrate::why(socket, &a) {
+            // A single server has only that question.
+            Err(fail) if fail.reason() == Some("no-cluster") && a.is_plain() => {
+                return drain::why_reboot(socket, a.pid, a.output);
+            }
+            answer => answer,
+        },
         Command::Balance(command) => balance::balance(socket, command),
         Command::Suspend(a) => checkpoint::suspend(socket, &a),
         Command::Resume(a) => return checkpoint::resume(socket, &a),

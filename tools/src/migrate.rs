@@ -19,7 +19,7 @@ use unum_api::{
 };
 use unum_pod_commands::units::seconds;
 
-use crate::fail::Fail;
+use crate::fail::{Fail, printable};
 use crate::out::Output;
 use crate::progress::{self, Progress};
 use crate::{ask, balance, checkpoint, out, ties};
@@ -148,11 +148,11 @@ pub(crate) fn migrate(socket: &Path, a: &Migrate) -> Result<(), Fail> {
                 eprintln!(
                     "note: these files of its user stay on n{}: {}",
                     migration.from,
-                    files.join(", ").escape_debug()
+                    printable(&files.join(", "))
                 );
             }
             if let Some(note) = &migration.note {
-                eprintln!("note: {}", note.escape_debug());
+                eprintln!("note: {}", printable(note));
             }
             out::line(&describe(&migration))
         }
@@ -179,7 +179,7 @@ fn warn_if_far(socket: &Path, a: &Migrate, to: &str) {
         ask::once::<WhyReply>(socket, "Why", &why).ok()?.note
     };
     if let Some(note) = note() {
-        out::note(&format!("note: {}", note.escape_debug()));
+        out::note(&format!("note: {}", printable(&note)));
     }
 }
 
@@ -268,8 +268,15 @@ fn describe(m: &Migration) -> String {
 
 /// The end of a line about a move that has this note.
 pub(crate) fn noted(note: Option<&str>) -> String {
-    note.map(|text| format!(": {}", text.escape_debug()))
+    note.map(|text| format!(": {}", printable(text)))
         .unwrap_or_default()
+}
+
+impl Why {
+    /// Whether a person asks, without an option that needs a cluster.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.output == Output::Text && self.to.is_none() && !self.placed && !self.left
+    }
 }
 
 /// Tells whether a process could move.

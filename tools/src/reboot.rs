@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use unum_api::INTERFACE;
+use unum_api::check::KernelsReply;
 use unum_api::reboot::{
     DEFAULT_TIMEOUT_S, RebootNode, RebootParameters, RebootReply, RebootReport,
 };
@@ -16,6 +17,7 @@ use unum_api::varlink::Client;
 use unum_pod_commands::units::span;
 
 use crate::fail::{Fail, printable};
+use crate::machine::UNTESTED;
 use crate::out::{Output, Show};
 use crate::{ask, out};
 
@@ -98,7 +100,19 @@ fn call(socket: &Path, method: &str) -> Result<RebootReport, Fail> {
     ask::once(socket, method, &json!({})).map(|reply: RebootReply| reply.reboot)
 }
 
+/// Names the nodes on which nothing has shown yet that programs survive.
+fn warn_of_untested(socket: &Path) {
+    let kernels = ask::once::<KernelsReply>(socket, "Kernels", &json!({}));
+    let nodes = kernels.into_iter().flat_map(|reply| reply.nodes);
+    let untested = nodes.filter(|node| node.kernel.iter().any(|k| k.untested == Some(true)));
+    let names = Vec::from_iter(untested.map(|node| printable(&node.name)));
+    if !names.is_empty() {
+        out::note(&format!("note: on {}, {UNTESTED}", names.join(", ")));
+    }
+}
+
 fn request(socket: &Path, a: &Reboot) -> Result<RebootReport, Fail> {
+    warn_of_untested(socket);
     let parameters = RebootParameters {
         if_needed: Some(a.if_needed),
         dry_run: Some(a.dry_run),

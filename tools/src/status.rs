@@ -12,6 +12,7 @@ use std::thread;
 use serde::Serialize;
 use serde_json::json;
 use ssi::proto::id::NodeId;
+use unum_api::account::is_person;
 use unum_api::check::Kernel;
 use unum_api::checkpoint::ImagesReply;
 use unum_api::reboot::{BootFate, BootItem, LastBootReply};
@@ -87,11 +88,11 @@ fn gather(socket: &Path) -> Result<Status, Fail> {
         Ok(boot) => status.note_boot(boot),
         // An edge node does not answer that.
         Err(_) if status.own().is_some_and(|own| own.role == "edge") => {}
-        Err(fail) => status.problems.push(fail.advice()),
+        Err(fail) => status.problems.push(printable(fail.message())),
     }
     match health {
         Ok(health) => status.note_cluster(health.unwrap_or_default()),
-        Err(fail) => status.problems.push(fail.advice()),
+        Err(fail) => status.problems.push(printable(fail.message())),
     }
     let images = images.unwrap_or_default().images.into_iter();
     for image in images.filter(checkpoint::is_stored) {
@@ -105,7 +106,7 @@ fn gather(socket: &Path) -> Result<Status, Fail> {
 /// Whether a reboot keeps the process, as far as its user and its control group tell.
 fn is_of_person(uid: u32, cgroup: &str) -> bool {
     const FOR_PEOPLE: [&str; 4] = ["ssh", "cron", "atd", "ssid"];
-    let is_person = uid >= 1000 && !(61_184..=65_534).contains(&uid);
+    let is_person = is_person(uid);
     match cgroup.strip_prefix("/system.slice/") {
         Some(unit) => is_person && FOR_PEOPLE.contains(&unit.trim_end_matches(".service")),
         None if cgroup.starts_with("/user.slice/") => !cgroup.ends_with("/init.scope"),
@@ -212,6 +213,7 @@ impl Status {
             Some(Some(why)) => format!("due: {why}"),
             Some(None) if self.reboot_due => "due on other nodes".to_owned(),
             Some(None) => "not due".to_owned(),
+            None if self.nodes.is_empty() => "would keep no program".to_owned(),
             None => "unknown for this machine".to_owned(),
         };
         let obstacle = kernel.and_then(|kernel| kernel.obstacle.as_ref());
@@ -227,10 +229,15 @@ impl Status {
 
     fn cost(&self) -> Vec<String> {
         let cost = &self.cost;
+        if self.kernel.is_none() && self.nodes.is_empty() {
+            return Vec::new();
+        } else if cost.processes == 0 {
+            return vec!["no program to save".to_owned()];
+        }
         let (whose, exact) = match rustix::process::geteuid().is_root() {
             true => (
                 count(cost.users, "user", "users"),
-                "`ssictl reboot --dry-run` says what would be lost",
+                "`ssictl reboot --dry-run` says whether any would be lost",
             ),
             false => (
                 "yours".to_owned(),
@@ -238,7 +245,7 @@ impl Status {
             ),
         };
         let estimate = format!(
-            "{} of {whose} with {} MiB, about {} s to save at 100 MB/s",
+            "{} of {whose} to save, with {} MiB: about {} s at 100 MB/s",
             count(cost.processes, "process", "processes"),
             cost.memory_bytes.div_ceil(1 << 20),
             cost.estimate_ms.div_ceil(1000)
@@ -250,9 +257,9 @@ impl Status {
         let fates = [
             (BootFate::Resumed, "resumed"),
             (BootFate::Moved, "moved"),
-            (BootFate::Warning, "warned of"),
             (BootFate::Waits, "waiting"),
             (BootFate::Lost, "ended"),
+            (BootFate::Warning, "with a warning"),
         ];
         let numbers = fates.into_iter().filter_map(|(fate, word)| {
             let number = self.last_reboot.iter().filter(|i| i.fate == fate).count();

@@ -4,6 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::admin::DrainedProgram;
+use crate::failure::bounded;
+
 /// The reason why a program is not parked that the boot starts again.
 pub const STARTS_ANEW: &str = "starts-anew";
 
@@ -109,6 +112,39 @@ pub struct BootItem {
     pub fate: BootFate,
     /// The name of the program, why that is its fate, and what to do. For people.
     pub text: String,
+}
+
+impl BootItem {
+    /// The item for a warning of a drain, which may be that the job of the process `ends` is ended. The item has the verb for that.
+    pub fn of_warning(uid: Option<u32>, ends: Option<u32>, warning: &str) -> Self {
+        let names = ends.and_then(|pid| warning.split_once(&format!(" {pid} ")));
+        Self {
+            uid,
+            pid: ends,
+            fate: ends.map_or(BootFate::Warning, |_| BootFate::Lost),
+            text: bounded(names.map_or(warning, |parts| parts.1).to_owned()),
+        }
+    }
+
+    /// The item for a program that a drain has reported.
+    pub fn of_program(program: &DrainedProgram) -> Self {
+        let fate = match (program.to, program.reason.as_deref()) {
+            (None, Some(STARTS_ANEW)) => BootFate::Warning,
+            (None, _) => BootFate::Lost,
+            _ if program.parked == Some(true) => BootFate::Resumed,
+            _ => BootFate::Moved,
+        };
+        let text = match program.why.as_ref().filter(|_| program.to.is_none()) {
+            Some(why) => format!("{}: {why}", program.comm),
+            None => program.comm.clone(),
+        };
+        Self {
+            uid: Some(program.uid),
+            pid: Some(program.pid),
+            fate,
+            text: bounded(text),
+        }
+    }
 }
 
 /// What a reboot does to a program, from the best to the worst.

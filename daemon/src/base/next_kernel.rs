@@ -50,6 +50,12 @@ pub fn facts() -> Kernel {
     Root(Path::new("/")).facts()
 }
 
+/// What to do when the module is not loaded. Blocks.
+pub fn how_to_get_module() -> String {
+    let advice = Root(Path::new("/")).module_after_boot();
+    advice.unwrap_or_else(|| super::machine::how_to_load_module().to_owned())
+}
+
 /// Whether the release `a` is older than `b`, whatever their flavours are.
 pub fn is_older(a: &str, b: &str) -> bool {
     let [a, b] = [a, b].map(|release| release.split(['-', ' ']).next().unwrap_or_default());
@@ -127,6 +133,20 @@ impl Root<'_> {
             outdated,
             untested: Some(self.bytes(TESTED_MODULE) != self.bytes(LOADED_MODULE)),
         }
+    }
+
+    /// The advice for a machine on which only the next kernel has the module, as after the first installation.
+    fn module_after_boot(&self) -> Option<String> {
+        let Kernel {
+            running,
+            next,
+            next_has_module,
+            ..
+        } = self.facts();
+        let next = next.filter(|_| next_has_module && self.module(&running).is_none())?;
+        Some(format!(
+            "Linux {running} has none, so run `reboot` to get {next}. That one reboot still ends all programs"
+        ))
     }
 
     /// The release of a kernel that GRUB loads, also through a link such as `/vmlinuz`. `/boot` may be a file system.

@@ -231,7 +231,7 @@ fn secure_boot(seen: &Seen, found: &mut Findings) {
 
 fn selftest(seen: &Seen, found: &mut Findings) {
     for (node, _) in kernels(seen).filter(|(_, k)| k.untested == Some(true)) {
-        let text = format!("the module of {node} has not passed its self-test");
+        let text = format!("the module of {node} has yet to pass its self-test");
         found.add(WARNING, node, &text, "run `ssictl selftest` there");
     }
 }

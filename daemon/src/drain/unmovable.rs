@@ -264,7 +264,9 @@ fn foretell(program: Program, all: &[Unmovable], rest: Option<Drained>) -> Vec<P
     let has_rest = first.top != program.pid;
     if let Some(report) = rest {
         let (pid, comm) = (program.pid, program.comm.escape_debug());
-        let doubt = format!("what the rest of {pid} {comm} loses shows only when that has ended");
+        let doubt = format!(
+            "{pid} {comm} goes on without that job, but a dry run cannot tell whether it loses files or connections"
+        );
         let doubt = warns_user(program.uid, doubt);
         return all
             .iter()

@@ -10,7 +10,8 @@ use ssi::proto::id::NodeId;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use unum_api::failure::Failure;
+use unum_api::admin::DrainedProgram;
+use unum_api::failure::{Failure, Refusal, hint};
 
 use super::Placement;
 use crate::base::priority::urgent;
@@ -21,7 +22,7 @@ use crate::process::proc;
 use crate::process::programs::Program;
 use crate::process::service::Service;
 use crate::this_node::blocking;
-use crate::transport::messages::{Answer, Done, Drained, Progress, Request, Transfer};
+use crate::transport::messages::{Answer, Done, Drained, Progress, Request, Transfer, plan};
 use crate::transport::peer::Replies;
 
 /// Programs that move at the same time.
@@ -163,18 +164,40 @@ pub(crate) fn stays_in_unit((program, cgroup): (Program, String)) -> Drained {
 }
 
 /// The warning that the process `top` is ended together with its descendants. Blocks.
-pub(crate) fn ending(top: u32, verb: &str, cause: &impl std::fmt::Display) -> Progress {
+pub(crate) fn ending(top: u32, verb: &str, cause: &Refusal) -> Progress {
     let name = |pid| format!("{pid} {}", proc::comm(pid).escape_debug());
     let family = proc::family(top);
     let mut names = Vec::from_iter(family.iter().copied().take(MAX_OMITTED).map(name));
     names.extend(family.get(MAX_OMITTED).map(|_| "and more".to_owned()));
     let loss = format!("the drain {verb} {}", names.join(", "));
+    let line = proc::command_line(top).unwrap_or_default();
+    let line = String::from_utf8_lossy(&line).replace('\0', " ");
+    let line = String::from_iter(line.trim().chars().take(80));
+    let (hint, line) = (hint(cause.reason), line.escape_debug());
     Progress {
-        warning: format!("{loss}, because of {cause}"),
+        warning: format!("{loss}, because of {cause}; {hint}. Its command: {line}"),
         loss,
         uid: proc::uids(top).first().copied(),
         ends: Some(top),
         ..Progress::default()
+    }
+}
+
+/// A report about a program as Varlink has it.
+pub(crate) fn for_client(p: Drained) -> DrainedProgram {
+    DrainedProgram {
+        pid: p.pid,
+        comm: p.comm,
+        uid: p.uid,
+        plan: plan::for_client(p.plan),
+        to: (p.to != 0).then_some(p.to),
+        ended: p.ended.then_some(true),
+        parked: p.is_parked.then_some(true),
+        stopped_us: p.stopped_us,
+        why: (!p.why.is_empty()).then_some(p.why),
+        reason: (!p.reason.is_empty()).then_some(p.reason),
+        note: (!p.note.is_empty()).then_some(p.note),
+        memory_bytes: (p.memory_bytes != 0).then_some(p.memory_bytes),
     }
 }
 

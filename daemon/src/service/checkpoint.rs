@@ -189,7 +189,7 @@ impl Caller {
         let (holder, head) = found.ok_or_else(|| {
             Failure::declined(
                 "no-image",
-                "it is not suspended, so there is no image to resume; `ssictl restart` goes back to a checkpoint",
+                "nothing of it waits for a resume, so it may run already: see `ssictl ps`. Only `ssictl restart` goes back to its checkpoint",
             )
         })?;
         if is_once(&head) && on.is_some_and(|on| on != holder) {

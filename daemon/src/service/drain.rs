@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use unum_api::TiesParameters;
 use unum_api::admin::{
-    BringBackParameters, DetachParameters, DrainParameters, DrainReply, DrainedProgram, Verdict,
-    WhyRebootReply,
+    BringBackParameters, DetachParameters, DrainParameters, DrainReply, Verdict, WhyRebootReply,
 };
 use unum_api::failure::Failure;
 
@@ -16,8 +15,7 @@ use super::{Caller, Client, Last};
 use crate::drain::parking::park_all;
 use crate::drain::{Plan, forecast};
 use crate::placement::About;
-use crate::placement::reports::Reports;
-use crate::transport::messages::{Drained, plan};
+use crate::placement::reports::{Reports, for_client};
 
 impl Caller {
     /// Also returns the name of the node.
@@ -114,7 +112,7 @@ impl Caller {
         };
         let (mut programs, mut warnings) = (Vec::new(), Vec::new());
         for report in reports {
-            programs.extend(report.program.map(from_message));
+            programs.extend(report.program.map(for_client));
             warnings.extend(Some(report.warning).filter(|text| !text.is_empty()));
         }
         let is_saved = cluster.is_some() || self.lifecycle.config().checkpoints.park_at_shutdown;
@@ -182,7 +180,7 @@ async fn pass_on<C: Client<DrainReply>>(
                     && !(wants_transfers == Some(true) && client.keeps_up()) => {}
             Ok(progress) => {
                 let reply = DrainReply {
-                    program: progress.program.map(from_message),
+                    program: progress.program.map(for_client),
                     loss: (!progress.loss.is_empty()).then_some(progress.loss),
                     warning: (!progress.warning.is_empty()).then_some(progress.warning),
                     note: (!progress.note.is_empty()).then_some(progress.note),
@@ -198,21 +196,4 @@ async fn pass_on<C: Client<DrainReply>>(
         }
     }
     done.map(|()| verdict)
-}
-
-fn from_message(p: Drained) -> DrainedProgram {
-    DrainedProgram {
-        pid: p.pid,
-        comm: p.comm,
-        uid: p.uid,
-        plan: plan::for_client(p.plan),
-        to: (p.to != 0).then_some(p.to),
-        ended: p.ended.then_some(true),
-        parked: p.is_parked.then_some(true),
-        stopped_us: p.stopped_us,
-        why: (!p.why.is_empty()).then_some(p.why),
-        reason: (!p.reason.is_empty()).then_some(p.reason),
-        note: (!p.note.is_empty()).then_some(p.note),
-        memory_bytes: (p.memory_bytes != 0).then_some(p.memory_bytes),
-    }
 }

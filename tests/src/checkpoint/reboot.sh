@@ -202,7 +202,7 @@ asked_in_tmux() {
         tee /dev/stderr <$LOGS/said.log
     }
     "${tmux[@]}" new -d 'exec sleep 5001'
-    asks | grep -x 'user: 1 parked'
+    asks | grep -x 'user: 1 program to keep'
     lacks 'warning:|would end' grep -A 9 ^user: $LOGS/said.log
     "${tmux[@]}" neww 'exec sleep 5002 3>/dev/nvidia9'
     asks | grep 'would end: .* sleep'
@@ -551,7 +551,7 @@ asks_first() {
 }
 
 tells_afterwards() {
-    ssictl reboot status | grep -A 9 '^user: [0-9]* resumed' | grep "ended: $(pid unfit) sleep"
+    ssictl reboot status | grep -A 9 '^user: [0-9]* programs* kept' | grep "ended: $(pid unfit) sleep"
     lacks 'sleep' setpriv --reuid 1001 --regid 1001 --clear-groups ssictl reboot status
     su - user -c 'bash -lic true' 2>&1 | grep "ended: $(pid unfit) sleep"
     lacks . user ssictl reboot status --news

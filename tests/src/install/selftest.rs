@@ -9,7 +9,7 @@ use crate::harness::script::sh;
 use crate::harness::suite::{Leg, Test};
 
 const RUN: &str = "ssictl selftest --memory 8M";
-const WARNS: &str = "ssictl reboot --dry-run 2>&1 | grep 'has not passed its self-test'";
+const WARNS: &str = "ssictl reboot --dry-run 2>&1 | grep 'has yet to pass its self-test'";
 const LEAVES_NOTHING: &str = "lacks selftest ssictl checkpoint ls; lacks unum-selftest ls /var/tmp
     for _ in {1..50}; do pgrep -x ssi-selftest || break; sleep 0.2; done; lacks ssi-selftest ps -e";
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use clap::ValueEnum;
 use unum_api::admin::{DrainParameters, DrainReply};
 use unum_api::check::Kernel;
-use unum_api::reboot::{BootFate, BootItem, STARTS_ANEW};
+use unum_api::reboot::{BootFate, BootItem};
 
 use crate::fail::{Fail, printable};
 use crate::progress;
@@ -48,32 +48,10 @@ impl Harm {
 
     fn note(&mut self, reply: DrainReply) {
         self.notes.extend(reply.note);
-        self.items.extend(reply.warning.map(|text| BootItem {
-            uid: reply.uid,
-            pid: reply.ends,
-            fate: reply.ends.map_or(BootFate::Warning, |_| BootFate::Lost),
-            text,
-        }));
-        let Some(program) = reply.program else {
-            return;
-        };
-        let (fate, text) = match (program.to, program.why) {
-            (None, why) => (
-                match program.reason.as_deref() {
-                    Some(STARTS_ANEW) => BootFate::Warning,
-                    _ => BootFate::Lost,
-                },
-                format!("{}: {}", program.comm, why.unwrap_or_default()),
-            ),
-            _ if program.parked == Some(true) => (BootFate::Resumed, program.comm),
-            _ => (BootFate::Moved, program.comm),
-        };
-        self.items.push(BootItem {
-            uid: Some(program.uid),
-            pid: Some(program.pid),
-            fate,
-            text,
-        });
+        let warning = |text: String| BootItem::of_warning(reply.uid, reply.ends, &text);
+        self.items.extend(reply.warning.map(warning));
+        self.items
+            .extend(reply.program.as_ref().map(BootItem::of_program));
     }
 
     /// Without the module, no program would run after the boot.
@@ -132,12 +110,26 @@ pub(super) fn line(item: &BootItem, is_ahead: bool) -> String {
     format!("  {fate}: {pid}{}", printable(&item.text))
 }
 
+fn programs(kept: usize, is_ahead: bool) -> String {
+    let noun = if kept == 1 { "program" } else { "programs" };
+    let verb = if is_ahead { "to keep" } else { "kept" };
+    format!("{kept} {noun} {verb}")
+}
+
 /// For each user, the number of programs that are kept, and a line for each harm, the worst first.
 pub(super) fn by_user(items: &[BootItem], is_ahead: bool) -> String {
     let mut users = BTreeMap::<_, Vec<_>>::new();
     for item in items {
         users.entry(item.uid).or_default().push(item);
     }
+    let count = |is_it: fn(BootFate) -> bool| items.iter().filter(|item| is_it(item.fate)).count();
+    let total = (users.len() > 1).then(|| {
+        let kept = programs(count(|fate| fate <= BootFate::Moved), is_ahead);
+        format!(
+            "in all: {kept}, and {} not",
+            count(|fate| fate >= BootFate::Waits)
+        )
+    });
     let mut lines = Vec::new();
     for (uid, mut items) in users {
         let count = |fate| items.iter().filter(|item| item.fate == fate).count();
@@ -145,19 +137,17 @@ pub(super) fn by_user(items: &[BootItem], is_ahead: bool) -> String {
             Some(name) => printable(&name),
             None => format!("user {uid}"),
         };
-        let kept = if is_ahead { "parked" } else { "resumed" };
-        lines.push(
-            match (uid, count(BootFate::Resumed), count(BootFate::Moved)) {
-                (None, ..) => "this machine:".to_owned(),
-                (Some(uid), parked, 0) => format!("{}: {parked} {kept}", name(uid)),
-                (Some(uid), parked, moved) => {
-                    format!("{}: {moved} moved, {parked} {kept}", name(uid))
-                }
-            },
-        );
+        let moved = count(BootFate::Moved);
+        let kept = programs(moved + count(BootFate::Resumed), is_ahead);
+        lines.push(match uid.map(name) {
+            None => "this machine:".to_owned(),
+            Some(name) if moved == 0 => format!("{name}: {kept}"),
+            Some(name) => format!("{name}: {kept}, {moved} by a move"),
+        });
         items.retain(|item| item.fate > BootFate::Moved);
         items.sort_by_key(|item| std::cmp::Reverse(item.fate));
         lines.extend(items.into_iter().map(|item| line(item, is_ahead)));
     }
+    lines.extend(total);
     lines.join("\n")
 }

@@ -8,17 +8,17 @@ use std::sync::{Arc, Mutex};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use unum_api::failure::{Failure, bounded};
-use unum_api::reboot::{BootFate, BootItem, LastBootReply, STARTS_ANEW};
+use unum_api::reboot::{BootFate, BootItem, LastBootReply};
 
 use crate::base::clock::now_ms;
 use crate::base::user::User;
 use crate::checkpoint::restart::MAY_HAVE_RUN;
 use crate::checkpoint::{Images, lock};
-use crate::placement::reports::ToCaller;
+use crate::placement::reports::{ToCaller, for_client};
 use crate::process::proc;
 use crate::this_node::blocking;
-use crate::transport::messages::Progress;
 use crate::transport::messages::checkpoint::{Head, Purpose};
+use crate::transport::messages::{Drained, Progress};
 
 /// The file in the store, and its format.
 const FILE: &str = "last-reboot";
@@ -67,29 +67,15 @@ impl Report {
 }
 
 fn item_of(report: &Progress) -> Option<BootItem> {
-    let Some(program) = &report.program else {
-        return (!report.warning.is_empty()).then(|| BootItem {
-            uid: report.uid,
-            pid: report.ends,
-            fate: report.ends.map_or(BootFate::Warning, |_| BootFate::Lost),
-            text: bounded(report.warning.clone()),
-        });
-    };
-    let (fate, text) = match program.to {
-        0 if program.reason == STARTS_ANEW => (
-            BootFate::Warning,
-            format!("{}: {}", program.comm, program.why),
-        ),
-        0 => (BootFate::Lost, format!("{}: {}", program.comm, program.why)),
-        _ if program.is_parked => (BootFate::Resumed, program.comm.clone()),
-        _ => (BootFate::Moved, program.comm.clone()),
-    };
-    Some(BootItem {
-        uid: Some(program.uid),
-        pid: Some(program.pid),
-        fate,
-        text: bounded(text),
-    })
+    match &report.program {
+        Some(program) => Some(BootItem::of_program(&for_client(Drained::clone(program)))),
+        None if report.warning.is_empty() => None,
+        None => Some(BootItem::of_warning(
+            report.uid,
+            report.ends,
+            &report.warning,
+        )),
+    }
 }
 
 /// `failure` is that of the last attempt to resume it.

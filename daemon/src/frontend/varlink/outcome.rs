@@ -105,7 +105,7 @@ fn describe(failure: &Failure) -> (&'static str, ErrorParameters) {
             unum_api::error::REFUSED
         }
         Failure::Unavailable(_) => {
-            parameters.hint = Some("`ssictl cluster status` says what is wrong".to_owned());
+            parameters.hint = Some("`ssictl status` says what is wrong".to_owned());
             unum_api::error::UNAVAILABLE
         }
     };
