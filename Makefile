@@ -17,7 +17,8 @@ HELPERS := ssi-access ssi-files ssi-pods ssi-selftest
 .DEFAULT_GOAL := help
 
 help: ## list the targets
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
+	@echo 'To try Unum: make demo. For your servers: make deb. For development:'
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 22
 
 all: kmod ebpf user helpers ## build the module, the daemon and the tools into build/
 
@@ -40,7 +41,7 @@ helpers: ## build the programs for manifests, for /ssi, for capabilities, and fo
 	@vm/programs $(BUILD) $(PROFILE) '$(HELPERS)' $(addprefix --package ,$(HELPERS))
 	@vm/dependencies save
 
-deb: ## make Debian packages in build/deb/, for Debian's newest kernel or for KERNEL, a series or a release; FLAVOUR=cloud
+deb: ## make Debian packages in build/deb/, for Debian's newest kernel; KERNEL=7.2 or FLAVOUR=cloud chooses another
 	@packaging/newest
 
 repo: ## the same; then test that kernel, and publish it in the apt repository REPO (/srv/unum)
@@ -89,7 +90,7 @@ TESTS_IN = $$(grep -hv '^[[:punct:]]' $(1))
 quick: all vm ## run the most telling tests in VMs: five minutes
 	@tests/run $(call TESTS_IN,tests/quick)
 
-test: all vm host-test ## run the host tests, and those in VMs whose turn it is; the last line counts these
+test: all vm host-test ## run the host tests, and a share of those in VMs that changes with each commit
 	@tests/run --turn
 
 test-promises: all vm ## run a short test of each promise of the README
