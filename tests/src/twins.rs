@@ -72,6 +72,7 @@ const PROGRAMS: &[&str] = &[
     "shared-append",
     "small-kinds",
     "socket-filter",
+    "stopped-from-home",
     "stopped-job",
 ];
 

@@ -117,8 +117,8 @@ impl Process {
     /// Whether nobody looks at the status of its deputies: their parent is a deputy, too. If the parent has ended, another
     /// process has adopted them.
     fn is_unobserved(&self) -> bool {
-        let parent = TaskRef::find(self.pid).map(|t| t.facts().real_parent);
-        self.unobserved.load(Ordering::Relaxed)
+        let parent = self.parent_here();
+        self.has_left_with_parent()
             && parent.is_some_and(|pid| processes::get(pid.into()).is_some())
     }
 

@@ -126,8 +126,8 @@ pub struct Process {
     is_detaching: AtomicBool,
     /// Whether it may have locks on files that are on another node.
     locks: AtomicBool,
-    /// Whether its parent is away, too, and does not look at the deputies.
-    unobserved: AtomicBool,
+    /// The PID of its parent if that has left with it, and so does not look at the deputies. Otherwise 0.
+    unobserved: AtomicU32,
     /// Whether it has no deputies, although it is away: they could not be restored.
     is_record: AtomicBool,
     /// Whether the terminal that its session had on this host was hung up.
@@ -190,7 +190,7 @@ impl Process {
                 needs_home: AtomicBool::new(true),
                 is_detaching: AtomicBool::new(false),
                 locks: AtomicBool::new(false),
-                unobserved: AtomicBool::new(false),
+                unobserved: AtomicU32::new(0),
                 is_record: AtomicBool::new(false),
                 is_hung_up: AtomicBool::new(false),
                 start: Start::new(started_on),
@@ -280,12 +280,25 @@ impl Process {
 
     /// From now on, its parent is away with it.
     pub fn set_unobserved(&self) {
-        self.unobserved.store(true, Ordering::Relaxed);
+        self.unobserved
+            .store(self.parent_here().unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 
     /// Whether its parent is away with it.
     pub fn has_left_with_parent(&self) -> bool {
-        self.unobserved.load(Ordering::Relaxed)
+        self.unobserved.load(Ordering::Relaxed) != 0
+    }
+
+    fn parent_here(&self) -> Option<u32> {
+        TaskRef::find(self.pid).map(|t| t.facts().real_parent)
+    }
+
+    /// Whether its deputies have to stop with it: a parent on this node waits for them, and continues them. Otherwise only its host
+    /// would hear that it goes on, and they would keep all later signals.
+    pub(super) fn stops_deputies(&self) -> bool {
+        let parent = self.unobserved.load(Ordering::Relaxed);
+        let is_back = || processes::peek(parent.into(), |_| ()).is_none();
+        parent == 0 || self.parent_here() == Some(parent) && is_back()
     }
 
     /// Whether the user of the process could trace it, and open its memory, before it left.

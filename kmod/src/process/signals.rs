@@ -17,7 +17,7 @@ use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::leader_of;
 use crate::sys::task::view::next_process;
-use crate::sys::task::{self, SigInfo, TaskRef};
+use crate::sys::task::{self, Queue, SigInfo, TaskRef};
 use core::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I32, U32, U64};
@@ -126,15 +126,18 @@ impl Owner for Process {
 
     /// If the signal is a stop signal, the process stops too.
     fn interrupted(&self, puppet: &Puppet) {
-        if task::pending(SIGSTOP) {
-            self.signalled(
-                puppet,
-                &SigInfo {
-                    signo: SIGSTOP,
-                    ..SigInfo::default()
-                },
-            );
+        if !task::pending(SIGSTOP) {
+            return;
         }
+        let stop = SigInfo {
+            signo: SIGSTOP,
+            ..SigInfo::default()
+        };
+        if !self.stops_deputies() {
+            task::drop_waiting(Queue::Process, &[stop]);
+            task::drop_waiting(Queue::Thread, &[stop]);
+        }
+        self.signalled(puppet, &stop);
     }
 }
 
@@ -158,7 +161,7 @@ impl Process {
         if !(SIGTSTP..=SIGTTOU).contains(&signo) {
             return Err(EINVAL);
         }
-        let Some(leader) = self.leader() else {
+        let Some(leader) = self.leader().filter(|_| self.stops_deputies()) else {
             return Ok(());
         };
         leader.post(act_of(move |_: &Arc<Puppet>| {
