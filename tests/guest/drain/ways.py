@@ -140,16 +140,17 @@ def clamped():
 def full():
     """A connection whose buffers are full. Its reader still opens the window for whole segments."""
     with socket.create_server(("127.0.0.1", 0)) as server:
-        server.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 100_000)
         sender = socket.create_connection(server.getsockname())
         reader = server.accept()[0]
-    sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 100_000)
-    sent = sender.send(bytes(1 << 20), socket.MSG_DONTWAIT)
+    sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 200_000)
+    sent = sum(sender.send(bytes(1 << 16), socket.MSG_DONTWAIT) for _ in range(5))
     yield
-    sent_segment, _ = struct.unpack_from("2I", sender.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 24), 16)
-    _, expected_segment = struct.unpack_from("2I", reader.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 24), 16)
-    assert 2 * expected_segment >= sent_segment, (expected_segment, sent_segment)
-    assert len(reader.recv(sent, socket.MSG_WAITALL)) == sent
+    queued = len(reader.recv(sent, socket.MSG_PEEK))
+    got = sum(len(reader.recv(min(8192, queued - at))) for at in range(0, queued, 8192))
+    info = sender.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 232)
+    segment, window = (struct.unpack_from("I", info, at)[0] for at in (16, 228))
+    assert window >= segment or select.select([reader], [], [], 0)[0], (window, segment)
+    assert got + len(reader.recv(sent - got, socket.MSG_WAITALL)) == sent
 
 
 def links():
@@ -161,6 +162,15 @@ def links():
     yield
     os.write(written, b"new")
     assert (os.read(read, 9), os.fstat(read).st_nlink) == (b"oldnew", 2)
+
+
+def unmapped():
+    """Shared memory between shm_open and mmap, as each tensor of PyTorch's loader is for a moment."""
+    fd = libc.shm_open(b"/unmapped", os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+    os.ftruncate(fd, 512)
+    yield
+    mmap.mmap(fd, 512)[:4] = b"data"
+    assert os.pread(fd, 4, 0) == b"data" and libc.shm_unlink(b"/unmapped") == 0
 
 
 def core_filter():

@@ -296,10 +296,13 @@ impl OwnFiles {
                 let goes = is_memory && f.file.flags() & flag::ACCMODE != flag::WRITE_ONLY
                     || together.takes_nameless(&f.file, look);
                 let has_all = self.sharers.get(&shared) == Some(&look.files);
-                // Files with names are left where they are, unless others could not see what is written to them.
+                // Files with names are left where they are, unless others could not see what is written to them. shm_open(3)
+                // has this flag, and its caller is about to map the file.
+                let is_for_mapping =
+                    f.file.flags() & flag::NOFOLLOW != 0 || self.areas.number_of(shared).is_some();
                 let may_take = kind != OwnKind::Memory
                     || !f.file.has_shared_name()
-                    || together.may_own(look.owner) && self.areas.number_of(shared).is_some();
+                    || together.may_own(look.owner) && is_for_mapping;
                 may_take && goes && may_be_alone && has_all
             }
             OwnKind::Pipe => is_alone,

@@ -178,9 +178,13 @@ static void catch_up(struct sock *sk, const struct ssi_inet *s)
 		TCP_DEC_STATS(sock_net(sk), TCP_MIB_CURRESTAB);
 	}
 	tp->pred_flags = 0;
-	/* With a smaller guess, a shut window would open by less than the peer's segments, and the peer would wait for its timer. */
-	if (s->receive_bytes)
+	/* With the first guesses, a shut window would open by less than the peer's segments, and the peer would wait for its timer. */
+	if (s->receive_bytes) {
+		const u32 memory = max(atomic_read(&sk->sk_rmem_alloc), 1);
+
 		inet_csk(sk)->icsk_ack.rcv_mss = max_t(u32, tp->advmss, TCP_MIN_MSS);
+		tp->scaling_ratio = clamp_t(u64, ((u64)s->receive_bytes << TCP_RMEM_TO_WIN_SCALE) / memory, tp->scaling_ratio, U8_MAX);
+	}
 	tp->window_clamp = clamp_t(u32, s->window_clamp, SOCK_MIN_RCVBUF / 2, SSI_SOCKET_BYTES);
 	tp->rcv_ssthresh = min(s->rcv_ssthresh, tp->window_clamp);
 	if (s->rto_ms) {

@@ -168,7 +168,7 @@ impl Remote<'_> {
         call.name = name;
         let result = self.call(op, &call, &mut *Returned::new(0, 0)?);
         if result == Err(ENOENT) {
-            local::repeat_here(self.0, self.1, op, name);
+            return local::repeat_here(self.0, self.1, op, name);
         }
         result
     }

@@ -69,23 +69,36 @@ fn replace(fd: u32, identity: usize) -> Option<()> {
 
 /// Has the caller repeat its bind(2) or connect(2) on this node, if the home has not found a path that is the caller's here.
 /// A socket that has more than its options keeps that error.
+///
+/// # Errors
+/// Always: what the call is to return for now.
 #[inline(never)]
-pub(super) fn repeat_here(proxy: &Proxy, s: &ProxySocket, op: SocketOp, name: &[u8]) {
+pub(super) fn repeat_here(
+    proxy: &Proxy,
+    s: &ProxySocket,
+    op: SocketOp,
+    name: &[u8],
+) -> Result<usize> {
     let (Some(fd), Some(identity)) = (descriptor_to_name(), s.file().map(|f| f.identity())) else {
-        return;
+        return Err(ENOENT);
     };
+    // Every proxy that has moved counts as shared, and a move can come between socket(2) and connect(2).
     let may_change = s.is_unix()
-        && !proxy.is_shared()
+        && (op == SocketOp::Connect || !proxy.is_shared())
         && is_callers(op, name) == Some(true)
-        && ForwardedSocket::name(proxy, s, 0, &mut [0; MAX_NAME_BYTES]) == Ok(FAMILY_BYTES)
-        && ForwardedSocket::long_option(proxy, s, abi::SO_GET_FILTER).is_ok_and(|f| f.is_empty());
-    if may_change {
-        // Until then, the call itself may have a reference to the file.
-        let _ = syscall::on_return(move || {
-            let has_failed = syscall::result() == i64::from(ENOENT.to_errno());
-            if syscall::is_returning() && has_failed && replace(fd, identity).is_some() {
-                syscall::repeat();
+        && ForwardedSocket::name(proxy, s, 0, &mut [0; MAX_NAME_BYTES])? == FAMILY_BYTES
+        && ForwardedSocket::long_option(proxy, s, abi::SO_GET_FILTER)?.is_empty();
+    // Until then, the call itself may have a reference to the file. A move that comes first has to find a call that it restarts.
+    let settle = move || {
+        if syscall::is_returning() && syscall::result() == i64::from(ERESTARTNOINTR.to_errno()) {
+            match replace(fd, identity) {
+                Some(()) => syscall::repeat(),
+                None => syscall::set_result(ENOENT.to_errno().into()),
             }
-        });
+        }
+    };
+    match may_change && syscall::on_return(settle).is_ok() {
+        true => Err(ERESTARTNOINTR),
+        false => Err(ENOENT),
     }
 }
