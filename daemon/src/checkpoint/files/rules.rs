@@ -143,7 +143,24 @@ fn carry_out(
             }
         });
     }
+    let saved = image.detail.saved.iter();
+    for one in saved.filter(|one| at.is_crossing && open.contains_key(&one.path)) {
+        follow_mode(view, one).map_err(|e| about_file(&one.path, e))?;
+    }
     Ok(notes)
+}
+
+/// A program that returns over an edge finds its old file if the contents are equal. That gets the mode which it has set meanwhile.
+fn follow_mode(view: &View, saved: &Saved) -> std::io::Result<()> {
+    let is_outdated = view.status(&saved.path).is_ok_and(|there| {
+        (there.uid, there.gid) == (view.worker.user.uid, saved.gid)
+            && there.mode & libc::S_IFMT == saved.kind()
+            && (there.mode ^ saved.mode) & 0o777 != 0
+    });
+    match is_outdated && saved.attributes.is_empty() && saved.kind() != libc::S_IFLNK {
+        true => view.set_mode(&saved.path, saved.mode & 0o777),
+        false => Ok(()),
+    }
 }
 
 /// Notes what the module is to find in the place of an open file.
