@@ -12,6 +12,7 @@ mod crowded;
 mod holes;
 pub mod incoming;
 mod journal;
+pub mod loaders;
 pub mod outgoing;
 pub mod places;
 mod receive;
@@ -41,12 +42,14 @@ use crate::worker::marshal;
 pub enum Scope {
     /// Only the [`counters::Counters`]. Its other open files are forwarded.
     Counters,
+    /// The same, and the directories of [`loaders::Loaders`].
+    Loaders,
     /// All, because their node may go.
     All,
 }
 
 marshal!(Scope, |this, to| to.slice(&[*this as u8]), |from| {
-    [Self::Counters, Self::All]
+    [Self::Counters, Self::Loaders, Self::All]
         .get(usize::from(*from.slice()?.first()?))
         .copied()
 });

@@ -35,6 +35,8 @@ pub(crate) struct Intent {
     pub takes_files: bool,
     /// Whether listening unix sockets stay, because the target could not bind them in an earlier attempt.
     pub leaves_listeners: bool,
+    /// Whether open files go along as in a drain only for the sake of a listener. The source keeps open what cannot.
+    pub follows_listener: bool,
     /// Whether the processes go on on this machine, and only once. Then they can keep their connections to other machines.
     pub returns: bool,
     /// Whether they return into a unit that confines them as now, by its mounts and by the filters of its cgroup.
@@ -48,6 +50,7 @@ impl Intent {
         forwards: true,
         takes_files: false,
         leaves_listeners: false,
+        follows_listener: false,
         returns: false,
         in_unit: false,
         accepts: Accepts::Losses,
@@ -97,11 +100,12 @@ impl Intent {
         self
     }
 
-    /// The intent to leave nothing behind that can go along.
-    pub(crate) fn for_good(self) -> Self {
+    /// The intent to take a listener along, and so all other open files that can go.
+    pub(crate) fn with_listener(self) -> Self {
         Self {
-            accepts: self.accepts,
-            ..Self::DRAIN
+            forwards: false,
+            follows_listener: true,
+            ..self
         }
     }
 

@@ -177,7 +177,7 @@ impl Plan {
 
     /// Adds an open file that does not go along.
     pub(crate) fn leave_open(&mut self, object: Object) -> &mut Item {
-        match self.intent.forwards {
+        match self.intent.forwards || self.intent.follows_listener {
             true => self.add(Fate::Forwarded, object),
             false if object.reconnects() => self.add(Fate::Kept, object),
             false => self.add(Fate::Lost, object),
@@ -239,7 +239,7 @@ impl Plan {
     /// The notes of a live move in one line. That includes losses if the source stays, because no drain warns of them then.
     pub(crate) fn note(&self) -> String {
         let mut notes = Vec::from_iter(self.items.iter().filter_map(|item| item.note.clone()));
-        if self.intent.forwards {
+        if self.intent.forwards || self.intent.follows_listener {
             notes.extend(named(&self.losses()).map(|names| format!("it may lose {names}")));
         }
         notes.join("; ")

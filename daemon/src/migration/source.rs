@@ -320,6 +320,10 @@ async fn prepare(survey: &Survey, peer: &Peer) -> Result<(Target, Plan), Input> 
 /// Checks that the process is still the one for which the target has prepared.
 fn must_be_unchanged(order: &Order, survey: &Survey) -> Result<(), Failure> {
     order.seen.check(order.selection.pid)?;
+    if order.selection.must_follow_listener() {
+        let why = "its loader has just begun to listen";
+        return Err(Failure::refused(Reason::Moving, why));
+    }
     let session = survey.request.session.as_ref();
     match bindings::encoded(order.selection.pid)
         == session.map_or(&[][..], |session| &session.bindings)

@@ -27,7 +27,6 @@ use crate::migration::plan::{Fate, Plan, add_note};
 use crate::migration::route::{MAX_FORWARDS, Route, route};
 use crate::migration::shared_mounts;
 use crate::migration::source::{DryRun, OnProgress, Order};
-use crate::migration::state::listeners::listens_in_temporary_file;
 use crate::migration::state::{Inventory, Selection, Stage};
 use crate::module::failure;
 use crate::process::object::Object;
@@ -39,6 +38,8 @@ use crate::transport::liveness::State;
 use crate::transport::messages::{self, Answer, Migrate, Migrated, Movable, Place, Request};
 use crate::transport::peer::Peer;
 
+/// How often a move is repeated that has met a loader between two of its calls.
+const LOADER_RETRIES: u32 = 8;
 /// Longest wait between two messages of the node that moves a process.
 const MIGRATE_IN: Duration = Duration::from_secs(900);
 
@@ -242,18 +243,17 @@ impl Placement {
             leave_children,
             ..
         } = about;
-        let is_guest = !self.node.own().allocates(pid) && !leave_children;
-        let intent = match is_guest && intent.forwards && !intent.is_automatic() {
-            true if blocking(move || listens_in_temporary_file(pid)).await? => intent.for_good(),
-            _ => intent,
-        };
         let mut selection = Selection {
             leave_children,
             goes_home: to.is_some_and(|to| to.allocates(pid)),
-            files: (intent.takes_files && carry::is_possible(pid)).then_some(Scope::All),
             is_unstarted,
             ..Selection::new(pid, companions, intent, self.node.own())
         };
+        let mut scope = intent.takes_files.then_some(Scope::All);
+        if blocking(move || selection.must_follow_listener()).await? {
+            (selection.intent, scope) = (intent.with_listener(), Some(Scope::Loaders));
+        }
+        selection.files = scope.filter(|_| carry::is_possible(pid));
         // A new job stands still anyway, so it loses nothing by a late refusal.
         if is_unstarted {
             return Ok(selection);
@@ -372,16 +372,26 @@ impl Placement {
         progress: OnProgress<'_>,
     ) -> Result<Migrated, Failure> {
         let pid = about.pid;
-        let (order, target) = self.order(about, to, wait, None).await?;
+        let (mut order, target) = self.order(about, to, wait, None).await?;
         let selection = order.selection;
-        let leaves_files = selection.intent.forwards;
-        let user = proc::file_user(pid).filter(|user| leaves_files && is_person(user.uid));
+        let user = proc::file_user(pid).filter(|user| about.intent.forwards && is_person(user.uid));
         // A drain looks at each program of a convoy by itself.
         let one_node = match about.intent.forwards {
             true => blocking(move || OneNode::of(&selection.processes())).await?,
             false => OneNode::default(),
         };
         let mut result = Box::pin(self.outgoing.migrate(&order, &target, progress)).await;
+        for _ in 0..LOADER_RETRIES {
+            let was_moving =
+                matches!(&result, Err(Failure::Refused(r)) if r.reason == Reason::Moving);
+            let has_loader =
+                move || selection.intent.follows_listener || selection.must_follow_listener();
+            if !was_moving || !blocking(has_loader).await? {
+                break;
+            }
+            order = self.order(about, to, wait, None).await?.0;
+            result = Box::pin(self.outgoing.migrate(&order, &target, progress)).await;
+        }
         if let Ok(moved) = &mut result {
             if let Some(user) = user {
                 moved.files_left = blocking(move || carry::staying(&user))
@@ -512,7 +522,7 @@ impl Placement {
             false,
         )
         .await?;
-        inventory.plan(about.intent, None)
+        inventory.plan(selection.intent, None)
     }
 
     /// Like [`Self::why`], and also returns the plan.

@@ -14,6 +14,8 @@ const UDIAG_SHOW_VFS: u32 = 2;
 const UNIX_DIAG_VFS: u16 = 1;
 const UDIAG_SHOW_PEER: u32 = 4;
 const UNIX_DIAG_PEER: u16 = 2;
+const UDIAG_SHOW_RQLEN: u32 = 0x10;
+const UNIX_DIAG_RQLEN: u16 = 4;
 /// The type of datagram sockets in `/proc/net/unix`, and the state of sockets that listen or are only bound.
 const DATAGRAMS: &[u8] = b"0002";
 const UNCONNECTED: &[u8] = b"01";
@@ -47,6 +49,14 @@ pub fn all() -> io::Result<HashMap<u64, u64>> {
 /// When the kernel lacks `unix_diag`.
 pub fn files() -> io::Result<HashMap<u64, u64>> {
     ask(UDIAG_SHOW_VFS, UNIX_DIAG_VFS)
+}
+
+/// The inode number of each socket with something in its queue, and how much. A listener has connections there. Blocks.
+///
+/// # Errors
+/// When the kernel lacks `unix_diag`.
+pub fn queued() -> io::Result<HashMap<u64, u64>> {
+    ask(UDIAG_SHOW_RQLEN, UNIX_DIAG_RQLEN)
 }
 
 fn ask(show: u32, attribute: u16) -> io::Result<HashMap<u64, u64>> {

@@ -36,7 +36,7 @@ const WITHOUT_HOME: &[Way] = &[Drain, BringBack, Suspend, Checkpoint, Boot, Park
 const WITH_NFS: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint];
 
 /// Calls of functions of the script, with the ways after which their checks pass.
-const TABLE: [(&str, &[Way]); 31] = [
+const TABLE: [(&str, &[Way]); 32] = [
     ("scratch()", WITHOUT_HOME),
     ("orphan()", ALL),
     ("log('/tmp')", WITHOUT_HOME),
@@ -55,6 +55,7 @@ const TABLE: [(&str, &[Way]); 31] = [
         "links()",
         &[Migrate, Drain, BringBack, Suspend, Checkpoint, Boot, Park],
     ),
+    ("unmapped()", ALL),
     ("reset()", ALL),
     ("relative('/tmp')", ALL),
     ("relative('/nfs/user')", WITH_NFS),
@@ -90,6 +91,7 @@ pub(crate) fn tests() -> Vec<Test> {
         Test::new("ways-guards", guards).on(Leg::Nfs),
         Test::new("ways-large-library", large_library).on(Leg::Nfs),
         Test::new("ways-late-listener", late_listener),
+        Test::new("ways-busy-loader", busy_loader),
     ]
 }
 
@@ -204,7 +206,8 @@ fn keeps(cluster: &Cluster, way: Way) -> Result<()> {
 /// The target maps a large library in `/home` without reading it, and without a copy.
 fn large_library(cluster: &Cluster) -> Result<()> {
     const FILE: &str = "/nfs/user/large-library";
-    const READ_BYTES: &str = "awk '$1 == \"bytes:\" { sum += $2 } END { print sum }' /proc/self/mountstats";
+    const READ_BYTES: &str =
+        "awk '$1 == \"bytes:\" { sum += $2 } END { print sum }' /proc/self/mountstats";
     as_user(cluster, N1, &format!("truncate -s 40M {FILE}"))?;
     let map = format!(
         "import mmap\nwith open('{FILE}') as file: kept = mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE, trackfd=False)"
@@ -223,25 +226,64 @@ fn large_library(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A program binds a socket in a new directory of its host, as each epoch of PyTorch's loader does. It reaches that after further moves.
+/// A program binds a socket in a new directory of its host, as each epoch of PyTorch's loader does. It reaches that after further moves,
+/// also with a socket that it has made before them. No other file goes along.
 fn late_listener(cluster: &Cluster) -> Result<()> {
     const BEGIN: &str = "import signal, socket; signal.pthread_sigmask(0, [10])";
-    const REST: &str = "signal.sigwait([10]); os.mkdir('/tmp/late')
-server = socket.create_server('/tmp/late/socket', family=socket.AF_UNIX)
+    const REST: &str =
+        "signal.sigwait([10]); os.mkdir('/tmp/pymp-late'); path = '/tmp/pymp-late/listener'
+server, client = socket.create_server(path, family=socket.AF_UNIX), socket.socket(socket.AF_UNIX)
 for step in range(9):
-    with socket.socket(socket.AF_UNIX) as client:
-        client.connect('/tmp/late/socket'); server.accept()[0].close()
+    client.connect(path)
+    while os.path.exists('/tmp/busy'): open('/tmp/connected', 'w').close(); time.sleep(0.2)
+    server.accept()[0].close(); client.close(); client = socket.socket(socket.AF_UNIX)
     with open('/proc/self/comm', 'w') as name: name.write(f'job{step}')
     signal.sigwait([10])";
     let pid = job(cluster, BEGIN, REST)?;
-    for (step, to) in [N2, N3, N1].into_iter().enumerate() {
-        as_user(cluster, N1, &format!("ssictl migrate {pid} --to {to}"))?;
-        let connects = format!(
-            "kill -USR1 {pid}; until grep -qx job{step} /proc/{pid}/comm; do test -e /proc/{pid}/exe || exit; sleep 0.2; done"
+    for (step, to) in [N2, N3, N2, N1].into_iter().enumerate() {
+        let migrate = |to| format!("ssictl migrate {pid} --to {to}");
+        as_user(cluster, N1, &migrate(to))?;
+        let waits = format!(
+            "until grep -qx job{step} /proc/{pid}/comm; do test -e /proc/{pid}/exe || exit; sleep 0.2; done"
         );
-        as_user(cluster, to, &connects)?;
+        let connects = match step {
+            0 => format!("touch /tmp/bystander && kill -USR1 {pid}"),
+            1 => format!(
+                "test ! -e /tmp/bystander && touch /tmp/busy && kill -USR1 {pid} && until test -e /tmp/connected; do
+                test -e /proc/{pid}/exe || exit; sleep 0.2; done && {} 2>&1 | grep 'about to accept' && rm /tmp/busy",
+                migrate(N2)
+            ),
+            _ => format!("kill -USR1 {pid}"),
+        };
+        as_user(cluster, to, &format!("{connects} && {waits}"))?;
     }
     as_user(cluster, N1, &format!("kill {pid}"))?;
+    let clear = |on| remove_leftovers(cluster, on);
+    cluster.on_all(&cluster.nodes(), clear).map(drop)
+}
+
+/// A worker that was started on a host hands over descriptors without a pause, while its program moves `ROUNDS` times.
+fn busy_loader(cluster: &Cluster) -> Result<()> {
+    const BEGIN: &str =
+        "import multiprocessing as mp, signal; from multiprocessing.reduction import DupFd
+signal.pthread_sigmask(0, [10]); os.dup2(os.open('/tmp/loader.log', os.O_WRONLY | os.O_CREAT), 2)";
+    const REST: &str = "signal.sigwait([10]); open('/tmp/loaded', 'w').close(); ask, answer = mp.Queue(), mp.Queue()
+def work():
+    while ask.get(): answer.put(DupFd(1))
+mp.get_context('fork').Process(target=work).start()
+while True:
+    ask.put(1); os.close(answer.get().detach())
+    if signal.sigtimedwait([10], 0): open('/tmp/loaded', 'w').close()";
+    let rounds = std::env::var("ROUNDS").map_or(Ok(5), |text| text.parse())?;
+    let pid = job(cluster, BEGIN, REST)?;
+    let loads = format!(
+        "rm -f /tmp/loaded; kill -USR1 {pid}; until test -e /tmp/loaded; do test -e /proc/{pid}/exe || exit; sleep 0.2; done"
+    );
+    for to in [N2, N3].into_iter().cycle().take(rounds).chain([N1]) {
+        as_user(cluster, N1, &format!("ssictl migrate {pid} --to {to}"))?;
+        as_user(cluster, to, &format!("{loads}; {loads}"))?;
+    }
+    end_jobs(cluster)?;
     let clear = |on| remove_leftovers(cluster, on);
     cluster.on_all(&cluster.nodes(), clear).map(drop)
 }

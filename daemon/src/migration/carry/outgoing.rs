@@ -22,6 +22,7 @@ use super::Scope;
 use super::counters::Counters;
 use super::crowded::Crowded;
 use super::journal::Journal;
+use super::loaders::Loaders;
 use super::receive::LOCAL_FILE;
 use super::scan;
 use super::send::Sender;
@@ -243,12 +244,15 @@ impl Luggage {
         {
             return Ok(());
         }
-        let counters = (self.scope == Scope::Counters)
+        let counters = (self.scope != Scope::All)
             .then(|| Counters::of(pids))
             .transpose()?;
-        let own = counters
+        let mut own = counters
             .as_ref()
             .map_or_else(|| Usage::of(pids.iter().copied()), Counters::usage);
+        if self.scope == Scope::Loaders {
+            own.open.extend(Loaders::of(pids).directories(stand_still)?);
+        }
         let others = match has_files && counters.is_none() {
             true => Usage::of_user(uid, pids),
             false => Usage::default(),
@@ -314,7 +318,7 @@ impl Luggage {
                     this.sender
                         .call(arguments, |sender, (uid, mut store, is_safe_at_home)| {
                             sender.commit(&mut store, is_safe_at_home);
-                            if sender.scope == Scope::Counters {
+                            if sender.scope != Scope::All {
                                 sender.discard_returned(&mut store, &places_of(uid));
                             }
                             store

@@ -83,7 +83,7 @@ impl Sender {
         let is_shared = |id| own.shared.contains(&id) || others.shared.contains(&id);
         self.scan = match self.scope {
             Scope::All => Scan::of(places, crowded, &is_shared, &|_, file| file.len(), until),
-            Scope::Counters => Scan::only(places, own.open.iter()),
+            Scope::Counters | Scope::Loaders => Scan::only(places, own.open.iter()),
         };
         store.versions.begin(&own.storable | &others.storable);
         self.must_have_time(store)?;
@@ -377,7 +377,7 @@ impl Sender {
         .map(|file| file.0)
         .or_else(|| {
             let is_left =
-                |path: &&PathBuf| self.scope == Scope::Counters && !self.files.contains_key(*path);
+                |path: &&PathBuf| self.scope != Scope::All && !self.files.contains_key(*path);
             own.open.iter().find(is_left)
         })
     }

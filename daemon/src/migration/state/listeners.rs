@@ -4,7 +4,6 @@
 
 use std::cell::LazyCell;
 
-use ssi::proto::local_files::is_local as is_temporary;
 use ssi::proto::uapi::FileId;
 use unum_api::failure::Failure;
 
@@ -12,7 +11,6 @@ use super::{State, Target, Tree};
 use crate::migration::plan::{Plan, paths};
 use crate::migration::tree_user;
 use crate::process::object::{Object, Protocol};
-use crate::process::{proc, ties, unix_peers};
 use crate::transport::messages::Prepare;
 use crate::transport::messages::plan::Needs;
 use crate::worker::Worker;
@@ -21,22 +19,12 @@ use crate::worker::Worker;
 #[derive(Default)]
 pub(crate) struct Listeners(Vec<(FileId, Vec<u8>)>);
 
-/// Whether a process tree has bound a socket among the temporary files of this node, as the workers of PyTorch do. If this is
-/// only its host, that socket has to go along: from another node, its members would look for the path at their home. Blocks.
-pub(crate) fn listens_in_temporary_file(pid: u32) -> bool {
-    let mut bound = unix_peers::listeners();
-    bound.retain(|_, name| is_temporary(name));
-    let members = proc::family(pid).into_iter().filter(|_| !bound.is_empty());
-    let mut open = members.flat_map(ties::open_here);
-    open.any(|file| file.name.starts_with(b"socket:") && bound.contains_key(&file.ino))
-}
-
 impl State for Listeners {
     fn survey(tree: &Tree) -> Result<Self, Failure> {
         if tree.intent().forwards {
             return Ok(Self::default());
         }
-        let mut bound = unix_peers::listeners();
+        let mut bound = crate::process::unix_peers::listeners();
         let sockets = tree
             .open()
             .iter()
@@ -71,7 +59,8 @@ impl State for Listeners {
         plan.cost.may_be_improved |= any_is_taken;
         for ((id, name), &is_taken) in self.0.iter().zip(&fit.taken) {
             // If no name is taken, nothing tells which socket the earlier attempt could not bind.
-            if plan.intent.leaves_listeners && (is_taken || !any_is_taken) {
+            let has_failed = plan.intent.leaves_listeners && (is_taken || !any_is_taken);
+            if has_failed || is_taken && plan.intent.follows_listener {
                 plan.directions.forwarded.push(*id);
             }
             if is_taken {

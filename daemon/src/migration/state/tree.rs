@@ -10,6 +10,7 @@ use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{Attr, Device, FileId};
 
 use crate::migration::carry::Scope;
+use crate::migration::carry::loaders::Loaders;
 use crate::migration::companions::Companions;
 use crate::migration::intent::Intent;
 use crate::migration::shared_mounts;
@@ -55,6 +56,13 @@ impl Selection {
             is_unstarted: false,
             is_dry: false,
         }
+    }
+
+    /// Whether a guest has bound one of the [`Loaders`] on its host. From another node, its members would look for that at their home.
+    pub(crate) fn must_follow_listener(self) -> bool {
+        let is_asked = self.intent.forwards && !self.intent.is_automatic();
+        let is_guest = !self.leave_children && !self.from.allocates(self.pid);
+        is_asked && is_guest && !Loaders::of(&self.processes()).is_empty()
     }
 
     /// The processes that are selected now, beginning with the first.
