@@ -314,7 +314,7 @@ fn list(socket: &Path, output: Output) -> Result<(), Fail> {
             made,
             size(i),
             match i.kind == FILES {
-                true => "(temporary files of parked programs)".to_owned(),
+                true => "(temporary files)".to_owned(),
                 false => i.comm.escape_debug().to_string(),
             },
         ]);
