@@ -109,7 +109,7 @@ impl Kind for Fifo {
         let state = PathState {
             ino: file.inode().ino,
             flags: file.flags() & flag::CARRIED
-                | (u32::from(file.awaits_first_writer()) * AWAITS_WRITER),
+                | AWAITS_WRITER.saturating_mul(file.awaits_first_writer().into()),
             ..PathState::default()
         };
         joined(&[state.as_bytes(), path.get(..n).ok_or(EINVAL)?])
