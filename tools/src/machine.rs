@@ -5,6 +5,7 @@
 //! The command only checks and asks. A transient unit does the rest, so that the tmux of the administrator is kept like any other.
 
 mod harm;
+mod kexec;
 mod schedule;
 
 use std::collections::BTreeSet;
@@ -54,6 +55,9 @@ pub(crate) struct Reboot {
     /// Go on without a question although programs lose files or connections (warnings), or even end (losses)
     #[arg(long, value_name = "HARM", value_enum)]
     accept: Option<Accept>,
+    /// Start the next kernel directly, without the firmware and the boot loader. Some hardware hangs then, and needs a reset
+    #[arg(long)]
+    kexec: bool,
     /// The administrator has seen that the next kernel lacks the module
     #[arg(long, hide = true)]
     without_module: bool,
@@ -136,6 +140,10 @@ fn act(socket: &Path, a: &Reboot) -> Result<(), Fail> {
     if a.if_needed && !is_needed && at.is_none() {
         return out::line("this machine needs no reboot");
     }
+    let loader = a
+        .kexec
+        .then(|| kexec::loader(kernel.as_ref()))
+        .transpose()?;
     let harm = foresee(socket, kernel.as_ref())?;
     if a.dry_run {
         return Ok(());
@@ -152,10 +160,16 @@ fn act(socket: &Path, a: &Reboot) -> Result<(), Fail> {
         let text = "nothing has happened, because the next kernel has changed, and no program would resume";
         return Err(Fail::refused(NOT_SAFE, text));
     } else if a.in_unit {
-        return carry_out(socket, accept);
+        let Some(mut loader) = loader else {
+            return carry_out(socket, accept, "reboot");
+        };
+        // If the kernel refuses, no program has stood still.
+        run(&mut loader)?;
+        return carry_out(socket, accept, "kexec").inspect_err(|_| drop(kexec::unload()));
     }
     let options = [
         a.if_needed.then(|| "--if-needed".to_owned()),
+        a.kexec.then(|| "--kexec".to_owned()),
         lacks_module.then(|| "--without-module".to_owned()),
         accept.map(|accept| format!("--accept={accept:?}").to_lowercase()),
     ];
@@ -254,8 +268,8 @@ fn follow(socket: &Path) -> Result<(), Fail> {
     Err(Fail::said("the reboot was given up", ""))
 }
 
-/// Saves the programs, and reboots. If that costs more than was accepted, they run on here instead.
-fn carry_out(socket: &Path, accept: Option<Accept>) -> Result<(), Fail> {
+/// Saves the programs, and reboots with this `verb` of systemctl. If that costs more than was accepted, they run on here instead.
+fn carry_out(socket: &Path, accept: Option<Accept>, verb: &str) -> Result<(), Fail> {
     let nodes = ask::once::<NodesReply>(socket, "Nodes", &json!({}));
     let mut all = nodes.into_iter().flat_map(|reply| reply.nodes);
     let own = all.find(|node| node.state == "self");
@@ -268,10 +282,10 @@ fn carry_out(socket: &Path, accept: Option<Accept>) -> Result<(), Fail> {
             if harm.level() > accept {
                 return Err(not_safe("the programs run on", &harm));
             }
-            // A soft reboot would keep the kernel, and kexec might boot another one than the boot loader.
+            // A soft reboot would keep the kernel, and one that somebody has loaded may not be that of the boot loader.
             let plain =
                 ["SOFT_REBOOT", "KEXEC"].map(|way| (format!("SYSTEMCTL_SKIP_AUTO_{way}"), "1"));
-            run(Command::new("systemctl").envs(plain).arg("reboot"))
+            run(Command::new("systemctl").envs(plain).arg(verb))
         });
     done.map(drop).inspect_err(|_| {
         if let Err(fail) = undo(socket, &before, own.as_ref()) {

@@ -4,7 +4,7 @@
 # The files of a Debian server that has GRUB and unattended-upgrades, and no kernel yet. Source it after common.sh.
 
 SERVER_PACKAGES=(systemd-sysv udev dbus dbus-user-session libnss-systemd libpam-systemd login e2fsprogs initramfs-tools zstd
-    apparmor grub-pc-bin grub2-common unattended-upgrades iproute2 kmod procps python3 tmux)
+    apparmor grub-pc-bin grub2-common unattended-upgrades iproute2 kexec-tools kmod procps python3 tmux)
 
 build_server() {
     local root=$1 mirror

@@ -17,6 +17,9 @@ pub struct Kernel {
     /// Release of the kernel that boots next; none if `/boot` does not tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// Its command line, if the menu of GRUB tells. Other nodes do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_options: Option<String>,
     /// Whether the module is installed for that kernel.
     pub next_has_module: bool,
     /// Why the module will not load after a reboot.

@@ -131,6 +131,7 @@ impl Root<'_> {
             remedy,
             needs_reboot,
             outdated,
+            next_options: entry.and_then(|entry| entry.command_line()),
             untested: Some(self.bytes(TESTED_MODULE) != self.bytes(LOADED_MODULE)),
         }
     }

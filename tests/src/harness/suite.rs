@@ -65,6 +65,8 @@ pub enum Leg {
     Branch,
     /// Three servers that boot with GRUB, and have Unum from an apt repository.
     Grub,
+    /// One such server.
+    Kexec,
     /// One machine in no cluster, with the same processor on every host.
     Emulated,
     /// One machine that is in no cluster.
@@ -118,6 +120,7 @@ impl Leg {
             Leg::Far => "far",
             Leg::Branch => "branch",
             Leg::Grub => "grub",
+            Leg::Kexec => "kexec",
             Leg::Emulated => "emulated",
             Leg::Single => "single",
             Leg::Server => "server",
@@ -153,6 +156,7 @@ impl Leg {
             Leg::Pods => (3, &["--stock", "--pods", "--mem", "1024"]),
             Leg::Tour | Leg::Trio => (3, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
+            Leg::Kexec => (1, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
             Leg::Single => (1, &["--template", "--no-form"]),
             Leg::Server => (1, &["--stock", "--mem", "2048"]),

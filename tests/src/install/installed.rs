@@ -8,6 +8,7 @@ mod account;
 mod alone;
 mod from_release;
 mod grub;
+mod kexec;
 mod nfs;
 mod rolling;
 pub(crate) mod setup;
@@ -64,6 +65,7 @@ pub fn tests() -> Vec<Test> {
         .chain([Test::new("alone", alone::reboots).on(Leg::Site)])
         .chain([Test::new("everyday", site::with_all_programs).on(Leg::Site)])
         .chain(grub::tests())
+        .chain(kexec::tests())
         .chain(tour::tests())
         .collect()
 }

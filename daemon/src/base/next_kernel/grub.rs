@@ -15,6 +15,15 @@ pub(super) struct Linux {
 }
 
 impl Linux {
+    /// Its command line as the kernel gets it, unless GRUB would put variables in.
+    pub(super) fn command_line(&self) -> Option<String> {
+        let quoted = self.options.iter().map(|word| match word.contains(' ') {
+            true => format!("\"{word}\""),
+            false => word.clone(),
+        });
+        Some(Vec::from_iter(quoted).join(" ")).filter(|line| !line.contains('$'))
+    }
+
     /// Whether its command line has one of these words.
     pub(super) fn has_any(&self, options: &[&str]) -> bool {
         self.options.iter().any(|o| options.contains(&o.as_str()))
@@ -126,6 +135,14 @@ mod tests {
 
     fn image(menu: &str, environment: &str) -> Option<String> {
         Some(next(menu, environment)?.image)
+    }
+
+    #[test]
+    fn a_command_line_keeps_its_words_and_has_no_variables() {
+        let line =
+            |options| next(&format!("menuentry a {{\nlinux /a {options}\n}}"), "")?.command_line();
+        assert_eq!(line("ro  a='b c'").unwrap(), "ro \"a=b c\"");
+        assert_eq!(line("ro $vt_handoff"), None);
     }
 
     const MENU: &str = r#"

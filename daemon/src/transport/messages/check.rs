@@ -152,6 +152,7 @@ impl From<Kernel> for api::Kernel {
         Self {
             running: plain(k.running),
             next: k.next.map(plain),
+            next_options: None,
             next_has_module: k.next_has_module,
             obstacle: k.obstacle.map(plain),
             reason: k.reason.map(plain),
