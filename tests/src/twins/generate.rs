@@ -394,7 +394,7 @@ fn range_in(choice: &str) -> Option<(usize, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::twins::{BOUNDARY, LOCAL, NFS, SEGMENTS};
+    use crate::twins::{BOUNDARY, LOCAL, NFS, SEGMENTS, STORED};
 
     /// A misspelt macro or tag would silently keep an entry out of all programs.
     #[test]
@@ -403,7 +403,7 @@ mod tests {
         for (number, entry) in table.entries.iter_mut().enumerate() {
             entry.lines[0] += &format!(" #{number}");
         }
-        let places = [LOCAL, NFS, SEGMENTS, BOUNDARY].concat();
+        let places = [LOCAL, NFS, SEGMENTS, BOUNDARY, STORED].concat();
         let mut unused: Vec<_> = table.entries.iter().map(Some).collect();
         for seed in 0..5000 {
             let program = generate(&table, &places, seed);
