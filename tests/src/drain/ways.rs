@@ -5,6 +5,7 @@
 use anyhow::{Result, ensure};
 
 use super::{as_user, end_jobs, job, must_say, remove_leftovers, spawn};
+use crate::cluster::rounds::rounds_or;
 use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
 use crate::harness::members::boot;
 use crate::harness::suite::{Leg, Test};
@@ -274,7 +275,7 @@ mp.get_context('fork').Process(target=work).start()
 while True:
     ask.put(1); os.close(answer.get().detach())
     if signal.sigtimedwait([10], 0): open('/tmp/loaded', 'w').close()";
-    let rounds = std::env::var("ROUNDS").map_or(Ok(5), |text| text.parse())?;
+    let rounds = rounds_or(5)?;
     let pid = job(cluster, BEGIN, REST)?;
     let loads = format!(
         "rm -f /tmp/loaded; kill -USR1 {pid}; until test -e /tmp/loaded; do test -e /proc/{pid}/exe || exit; sleep 0.2; done"

@@ -5,6 +5,7 @@
 use anyhow::{Context, Result, ensure};
 
 use super::setup::{TYPED, booted};
+use crate::cluster::rounds::rounds_or;
 use crate::harness::cluster::{Cluster, N1};
 use crate::harness::host::eventually;
 use crate::harness::suite::{Leg, Test};
@@ -62,7 +63,7 @@ fn change(cluster: &Cluster, release: &str, by_kexec: bool) -> Result<()> {
 }
 
 fn kernels(cluster: &Cluster) -> Result<()> {
-    let rounds = std::env::var("ROUNDS").map_or(Ok(3), |text| text.parse())?;
+    let rounds = rounds_or(3)?;
     let [new, old] = packages::releases()?;
     booted(cluster, N1)?;
     packages::publish(&cluster.shared("repository"), new)?;
