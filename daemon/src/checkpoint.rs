@@ -4,6 +4,7 @@
 //! that is in no cluster.
 
 mod admit;
+mod ahead;
 mod archive;
 mod connections;
 mod dead;
@@ -13,6 +14,7 @@ mod expiry;
 mod fetch;
 mod files;
 mod format;
+mod frames;
 mod frozen;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
@@ -21,6 +23,7 @@ pub(crate) mod hooks;
 mod ids;
 mod openers;
 mod order;
+mod page_file;
 mod pages;
 mod park;
 mod play;
@@ -50,6 +53,7 @@ pub(crate) use self::admit::bounds_of;
 pub use self::connections::shut_gate_at_boot;
 use self::error::{Result, declined, unavailable};
 pub(crate) use self::ids::reserve_at_start;
+pub(crate) use self::park::ahead::WrittenAhead;
 pub(crate) use self::park::roster::Roster;
 use self::store::Store;
 use crate::base::audit::{Audit, DONE, Event};
@@ -96,6 +100,8 @@ pub(crate) struct Images {
     write_back: write_back::WriteBack,
     restores: park::temporary::Restores,
     barrier: park::barrier::Barrier,
+    ahead: ahead::Registry,
+    fills: play::lazy::Queue,
     held: hangup::Held,
     reloads: units::reloads::Reloads,
     is_shutting_down: AtomicBool,
@@ -119,7 +125,7 @@ fn wait<T>(work: impl Future<Output = T>) -> T {
 
 impl Images {
     pub(crate) fn new(here: Machine, config: &Config) -> Arc<Self> {
-        Arc::new(Self {
+        let this = Arc::new(Self {
             here,
             store: Store::open(config.checkpoints.clone()),
             units: config.units.clone(),
@@ -134,10 +140,15 @@ impl Images {
             write_back: write_back::WriteBack::default(),
             restores: park::temporary::Restores::default(),
             barrier: park::barrier::Barrier::default(),
+            ahead: ahead::Registry::default(),
+            fills: play::lazy::Queue::default(),
             held: hangup::Held::default(),
             reloads: units::reloads::Reloads::default(),
             is_shutting_down: AtomicBool::new(false),
-        })
+        });
+        // At once, because even a look at the command line of such a program may wait for a page.
+        this.continue_fills();
+        this
     }
 
     /// Resumes what is parked, and looks after protected programs for as long as the machine runs.

@@ -181,6 +181,7 @@ fn handle(req: &Request<'_>) -> Result {
         Cmd::Hold => migration::starts::turn_on(&a).and_then(|()| req.answer(&[])),
         Cmd::Release => migration::starts::release(&a).and_then(|()| req.answer(&[])),
         Cmd::Play => stored::play(req, &a),
+        Cmd::WriteAhead => stored::write_ahead(req, &a),
         Cmd::Protect => stored::protect(req, &a),
         Cmd::Why => why(req, &a),
         Cmd::Ps => {

@@ -125,6 +125,7 @@ impl kernel::Module for Ssi {
         migration::outgoing::leaving::init();
         migration::incoming::arriving::init();
         migration::starts::held::init();
+        memory::source::baselines::init();
         memory::source::forked::init();
         memory::source::forking::init();
         link::tape::playing::init();

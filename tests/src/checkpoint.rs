@@ -6,6 +6,7 @@ mod crash;
 mod crowd;
 pub mod login;
 mod park;
+mod pause;
 mod protect;
 mod reboot;
 pub(crate) mod recorded;
@@ -96,6 +97,7 @@ pub fn tests() -> Vec<Test> {
         .chain(crowd::tests())
         .chain(crash::tests())
         .chain(park::tests())
+        .chain(pause::tests())
         .chain(reboot::tests())
         .chain(unnoticed::tests())
         .chain(saved::tests())

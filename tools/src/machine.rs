@@ -22,10 +22,11 @@ use unum_api::check::Kernel;
 use unum_api::reboot::{BootFate, BootItem, LastBootParameters, LastBootReply};
 use unum_api::{Node, NodesReply};
 
-use self::harm::{Accept, Harm, by_user, line};
+use self::harm::{Accept, Harm, PROGRESS, by_user, line};
 pub(crate) use self::schedule::{given_up, notice};
 use crate::fail::{Fail, printable};
 use crate::out::Output;
+use crate::progress::Progress;
 use crate::{ask, checkpoint, out, question};
 
 /// The transient unit, and its timer.
@@ -216,6 +217,7 @@ fn start_unit(
     if schedule::stop_timer().is_ok() {
         out::note("the reboot that was planned is called off");
     }
+    let _ = fs::remove_file(PROGRESS);
     let mut command = Command::new("systemd-run");
     command.args([
         "--quiet",
@@ -248,9 +250,14 @@ fn follow(socket: &Path) -> Result<(), Fail> {
             "`journalctl -u unum-reboot` says why",
         ));
     };
+    let mut bar = Progress::new(Output::Text);
     while fs::symlink_metadata(RUNNING).is_ok() {
+        if let Ok(transfer) = serde_json::from_slice(&fs::read(PROGRESS).unwrap_or_default()) {
+            bar.show(transfer);
+        }
         sleep(Duration::from_secs(1));
     }
+    drop(bar);
     if fs::read(BOOT_ID).ok() != boot {
         return status(socket, false, Output::Text);
     }

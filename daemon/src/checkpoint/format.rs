@@ -144,6 +144,9 @@ pub(super) struct Detail {
     /// The temporary directories of other users in which it works, or its user has files.
     #[prost(message, repeated, tag = "32")]
     pub common: Vec<Saved>,
+    /// The first slot of the pages that had changed since they were written ahead; 0 if none were.
+    #[prost(uint32, tag = "33")]
+    pub first_recent: u32,
 }
 
 impl Detail {

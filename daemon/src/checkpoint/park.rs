@@ -2,6 +2,7 @@
 
 //! Puts programs on the disk for a reboot, and resumes them afterwards.
 
+pub(super) mod ahead;
 pub(super) mod barrier;
 mod forecast;
 mod queue;
@@ -23,9 +24,14 @@ const RESUME_IN: Duration = Duration::from_mins(3);
 const ALONE_FOR: Duration = Duration::from_mins(1);
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// The queue in which programs are parked or resumed. Each waits for the disk about as long as it computes.
+/// How many programs are parked or resumed at a time. Each waits for the disk about as long as it computes.
+fn at_once() -> usize {
+    2 * machine::processors()
+}
+
+/// The queue for that.
 fn new_turns() -> Turns {
-    Turns::new(2 * machine::processors(), Duration::from_secs(20))
+    Turns::new(at_once(), Duration::from_secs(20))
 }
 
 impl Images {

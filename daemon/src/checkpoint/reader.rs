@@ -5,20 +5,23 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use prost::Message;
 use ssi::proto::pages::PAGE_BYTES;
 use ssi::proto::tape::FULL_LIST_BYTES;
-use twox_hash::XxHash3_128;
+use twox_hash::{XxHash3_64, XxHash3_128};
 use zerocopy::FromBytes;
 
 use super::error::{Result, damaged};
 use super::format::{Detail, Entry, Part, Slot};
+use super::frames::Frames;
 use super::pages::{Batch, Worker};
-use super::store::{Claim, PAGES, index_name};
+use super::store::{Claim, PAGES, Store, index_name};
 use crate::transport::messages::checkpoint::Head;
 
 /// The most for an entry, and for its data.
@@ -27,8 +30,8 @@ pub(super) const MAX_ENTRY_BYTES: usize = 256 << 10;
 /// How many entries are read ahead at most. Some have no data.
 const AHEAD_ENTRIES: usize = 64;
 
-/// Where an entry is in its index, and its length.
-pub(super) type Place = (u64, u32);
+/// Where an entry is in its index, its length, and its hash. It may be read again much later.
+pub(super) type Place = (u64, u32, u64);
 
 fn decode(body: &[u8]) -> Result<Entry> {
     Entry::decode(body).map_err(|_| damaged("its index is invalid"))
@@ -69,7 +72,7 @@ pub(super) fn each_entry(
         index.read_exact(&mut body)?;
         sum.write(&length);
         sum.write(&body);
-        each((at + 4, bytes), decode(&body)?)?;
+        each((at + 4, bytes, XxHash3_64::oneshot(&body)), decode(&body)?)?;
         at += 4 + u64::from(bytes);
     }
     (head.index_hash == sum.finish_128().to_le_bytes())
@@ -79,51 +82,104 @@ pub(super) fn each_entry(
 
 pub(super) struct Reader<'a> {
     pub(super) claim: &'a Claim,
-    index: File,
-    pages: File,
+    pub(super) opened: Arc<Opened>,
     pub(super) records: Vec<u8>,
     pub(super) detail: Detail,
     /// Whether a restart has come so far that its processes may have run.
     pub(super) may_run: Cell<bool>,
-    /// The frames with pages.
-    pub(super) frames: Vec<Place>,
     /// The data of files, by their numbers and offsets.
     parts: BTreeMap<(Part, u32, u64), Place>,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn open(claim: &'a Claim, head: &Head) -> Result<Self> {
-        let open =
-            |name: &str| File::open(claim.path(name)).map_err(|e| damaged(&format!("{name}: {e}")));
-        let (index, pages) = (open(&index_name(head.serial))?, open(PAGES)?);
-        let (mut records, mut detail, mut frames, mut parts) =
-            (Vec::new(), Vec::new(), Vec::new(), BTreeMap::new());
-        each_entry(&index, head, |place, entry| {
-            match entry.part() {
-                Part::Records => records.extend(entry.tail),
-                Part::Detail => detail.extend(entry.tail),
-                Part::Pages => frames.push(place),
-                part => drop(parts.insert((part, entry.number, entry.offset), place)),
-            }
-            Ok(())
-        })?;
+        let (mut records, mut detail, mut parts) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let note = |place, entry: Entry| match entry.part() {
+            Part::Records => records.extend(entry.tail),
+            Part::Detail => detail.extend(entry.tail),
+            part => drop(parts.insert((part, entry.number, entry.offset), place)),
+        };
+        let opened = Opened::new(&claim.store, &claim.id, head, note)?;
         let detail = Detail::decode(&detail[..]).map_err(|_| damaged("its index is invalid"))?;
         Ok(Self {
             claim,
-            index,
-            pages,
+            opened,
             records,
             detail,
             may_run: Cell::default(),
-            frames,
             parts,
         })
     }
 
-    pub(super) fn entry(&self, (at, bytes): Place) -> Result<Entry> {
+    /// The entries of a file, from an offset on.
+    pub(super) fn parts(
+        &self,
+        part: Part,
+        number: u32,
+        from: u64,
+    ) -> impl Iterator<Item = Result<Entry>> {
+        self.parts
+            .range((part, number, from)..=(part, number, u64::MAX))
+            .map(|(_, place)| self.entry(*place))
+    }
+}
+
+impl std::ops::Deref for Reader<'_> {
+    type Target = Opened;
+
+    fn deref(&self) -> &Opened {
+        &self.opened
+    }
+}
+
+/// The index and the pages of an image. Programs that lack pages read them beyond its claim.
+pub(super) struct Opened {
+    store: Arc<Store>,
+    index: File,
+    pages: File,
+    path: PathBuf,
+    pub(super) frames: Frames,
+}
+
+impl Opened {
+    /// Passes on the entries that are no frames of pages.
+    pub(super) fn new(
+        store: &Arc<Store>,
+        id: &str,
+        head: &Head,
+        mut other: impl FnMut(Place, Entry),
+    ) -> Result<Arc<Self>> {
+        let path = |name: &str| store.settings.directory.join(id).join(name);
+        let open = |name| match File::open(path(name)) {
+            Err(e) if e.kind() == ErrorKind::NotFound => Err(damaged(&format!("{name}: {e}"))),
+            opened => Ok(opened?),
+        };
+        let (index_name, mut frames) = (index_name(head.serial), Frames::default());
+        let (index, pages) = (open(&index_name)?, open(PAGES)?);
+        each_entry(&index, head, |place, entry| {
+            match entry.part() {
+                Part::Pages => frames.add(place, &entry),
+                _ => other(place, entry),
+            }
+            Ok(())
+        })?;
+        frames.sort();
+        Ok(Arc::new(Self {
+            store: Arc::clone(store),
+            index,
+            pages,
+            path: path(PAGES),
+            frames,
+        }))
+    }
+
+    pub(super) fn entry(&self, (at, bytes, hash): Place) -> Result<Entry> {
         let mut body = vec![0; MAX_ENTRY_BYTES.min(bytes as usize)];
         self.index.read_exact_at(&mut body, at)?;
-        decode(&body)
+        match XxHash3_64::oneshot(&body) == hash {
+            true => decode(&body),
+            false => Err(damaged("its index has a wrong checksum")),
+        }
     }
 
     /// Reads the data of an entry into a buffer, which only grows.
@@ -142,33 +198,20 @@ impl<'a> Reader<'a> {
     /// The data in the pages of an entry.
     fn checked<'b>(&self, entry: &Entry, pages: &'b [u8]) -> Result<&'b [u8]> {
         must_match(slots_of(entry)?, pages)?;
-        self.claim
-            .store
+        self.store
             .moved_bytes
             .fetch_add(pages.len() as u64, Relaxed);
         Ok(&pages[..entry.bytes as usize])
     }
 
-    /// The entries of a file, from an offset on.
-    pub(super) fn parts(
-        &self,
-        part: Part,
-        number: u32,
-        from: u64,
-    ) -> impl Iterator<Item = Result<Entry>> {
-        self.parts
-            .range((part, number, from)..=(part, number, u64::MAX))
-            .map(|(_, place)| self.entry(*place))
-    }
-
     /// Passes on entries with their data, and reads the next ones meanwhile. `each` may put another batch in the place of its own.
     pub(super) fn stream(
         &self,
-        mut places: &[Place],
+        mut places: impl Iterator<Item = Place>,
         [mut first, mut free]: [Batch; 2],
         mut each: impl FnMut(Vec<Entry>, &mut Batch) -> Result<()>,
     ) -> Result<()> {
-        let mut worker = Worker::reading(&self.claim.path(PAGES))?;
+        let mut worker = Worker::reading(&self.path)?;
         let mut entries = self.plan(&mut places, &mut first)?;
         worker.begin(first);
         while !entries.is_empty()
@@ -189,15 +232,19 @@ impl<'a> Reader<'a> {
     }
 
     /// Takes as many entries as fit into a batch, and gives it their slots.
-    fn plan(&self, places: &mut &[Place], batch: &mut Batch) -> Result<Vec<Entry>> {
+    fn plan(
+        &self,
+        places: &mut impl Iterator<Item = Place>,
+        batch: &mut Batch,
+    ) -> Result<Vec<Entry>> {
         let (mut entries, mut listed) = (Vec::new(), 0);
         batch.slots.clear();
         while batch.room() * PAGE_BYTES >= MAX_ENTRY_BYTES
             && entries.len() < AHEAD_ENTRIES
             && listed < FULL_LIST_BYTES
-            && let Some(place) = places.split_off_first()
+            && let Some(place) = places.next()
         {
-            let entry = self.entry(*place)?;
+            let entry = self.entry(place)?;
             batch
                 .slots
                 .extend(slots_of(&entry)?.iter().map(|slot| slot.number.get()));
@@ -205,11 +252,5 @@ impl<'a> Reader<'a> {
             entries.push(entry);
         }
         Ok(entries)
-    }
-
-    /// Reads all data.
-    pub(super) fn verify(&self, mut goes_on: impl FnMut() -> Result<()>) -> Result<()> {
-        let all = Vec::from_iter(self.parts.values().chain(&self.frames).copied());
-        self.stream(&all, [Batch::new()?, Batch::new()?], |_, _| goes_on())
     }
 }

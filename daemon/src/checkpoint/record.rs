@@ -24,7 +24,6 @@ use super::format::{Detail, Part, Use};
 use super::frozen::{mark, outcome};
 use super::order::Order;
 use super::pages::Batch;
-use super::reader::Reader;
 use super::records::Summary;
 use super::store::Claim;
 use super::units::{Units, confinement};
@@ -133,6 +132,10 @@ impl Recording<'_> {
         if has_temporary {
             self.add_files(&summary, false)?;
         }
+        if let Some(basis) = self.writer.basis() {
+            basis.offer(tape, &summary, self.detail.request.token)?;
+        }
+        self.detail.first_recent = self.writer.first_new();
         tape.write(Kind::Ready, &[], &[])?;
         loop {
             match tape.read(&mut buffer)? {
@@ -140,6 +143,9 @@ impl Recording<'_> {
                 (Kind::PagesEnd, _) => break,
                 other => break self.head.stopped_us = outcome(other)?,
             }
+        }
+        if let Some(basis) = self.writer.basis() {
+            basis.log(self.head.pid);
         }
         if !has_temporary {
             self.add_files(&summary, true)?;
@@ -420,7 +426,7 @@ impl Recording<'_> {
         head.kept.dedup();
         if self.order.ends() {
             let mut told = Instant::now();
-            Reader::open(self.claim, &head)?.verify(|| {
+            self.writer.verify(&head, || {
                 if told.elapsed() > PULSE {
                     told = Instant::now();
                     self.tape.write(Kind::Working, &[], &[])?;

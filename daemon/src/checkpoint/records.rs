@@ -43,7 +43,11 @@ pub(super) struct Summary {
     /// Of process groups and sessions.
     pub groups: BTreeSet<u32>,
     pub tokens: Vec<u64>,
+    /// The same by their PIDs. A process that is alone has that of the request.
+    pub token_of: BTreeMap<u32, u64>,
     pub is_plain: bool,
+    /// The processes whose memory the user of the tree can write anyway.
+    pub plain: BTreeSet<u32>,
     /// All IDs of the processes. One with capabilities counts as root.
     pub uids: BTreeSet<u32>,
     pub gids: BTreeSet<u32>,
@@ -117,6 +121,7 @@ impl Summary {
                     this.ids.insert(m.pid);
                     this.groups.extend([m.group, m.session]);
                     this.tokens.push(m.token);
+                    this.token_of.insert(m.pid, m.token);
                 }),
                 Kind::Process => pid = this.note_process(&fixed(body)?.0),
                 Kind::Thread => drop(this.ids.insert(fixed::<Thread>(body)?.0.tid)),
@@ -198,6 +203,10 @@ impl Summary {
         self.is_of_user = c.euid == self.user;
         self.real_gids.extend(self.is_of_user.then_some(c.gid));
         self.is_plain &= !self.is_mixed() && (c.uid == 0 || p.state.dumpable == 1);
+        let is_own = [c.uid, c.euid, c.suid, c.fsuid] == [self.user; 4]
+            && [c.egid, c.sgid, c.fsgid] == [c.gid; 3];
+        let is_open = c.uid == 0 || p.state.dumpable == 1 && c.cap_permitted == 0;
+        self.plain.extend((is_own && is_open).then_some(p.pid));
         self.pids.insert(p.pid);
         self.ids.insert(p.pid);
         p.pid

@@ -271,6 +271,7 @@ impl Images {
             }
             Deed::Remove => {
                 let (claim, head) = self.get(user, ask, None)?;
+                self.await_fill(&claim.id);
                 super::connections::open_gate(&self.store, &claim.id);
                 let units = Units::read(&self.store, &claim.id).unwrap_or_default();
                 claim.remove()?;

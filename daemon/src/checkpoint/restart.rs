@@ -427,6 +427,7 @@ impl Images {
         if !goes_back {
             // A move to or from an edge node has no image in this store.
             if self.protect_again(head) || occasion.is_crossing {
+                self.await_fill(&image.claim.id);
                 image.claim.remove()?;
                 self.drop_files(&head.files);
             } else if let Err(e) = self.keep_resumed(image.claim) {

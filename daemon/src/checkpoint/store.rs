@@ -39,6 +39,8 @@ pub(super) const CONNECTIONS: &str = "connections";
 /// The name of that file when the connections cannot go on any more.
 pub(super) const LOST_CONNECTIONS: &str = "connections.lost";
 pub(super) const UNITS: &str = "units";
+/// Has a file for each image of which a running program lacks pages.
+pub(super) const FILLING: &str = "/run/ssid/filling";
 const FILES: &str = "files";
 /// The sticky bit marks a folder as made by this daemon, from the moment in which it exists.
 const OWN_MODE: u32 = 0o1700;
@@ -97,6 +99,11 @@ pub(super) fn is_part(name: &str) -> bool {
         || name
             .strip_prefix("index-")
             .is_some_and(|serial| serial.parse::<u64>().is_ok())
+}
+
+/// Whether a running program lacks pages of this image.
+pub(super) fn is_filling(id: &str) -> bool {
+    Path::new(FILLING).join(id).exists()
 }
 
 pub(super) fn index_name(serial: u64) -> String {
@@ -325,6 +332,10 @@ impl Claim {
     }
 
     pub(super) fn remove(&self) -> Result<()> {
+        if is_filling(&self.id) {
+            let text = "its program still reads its memory from this image: try again";
+            return Err(declined("image-busy", text));
+        }
         // The folders of release 0.3.0 have no mark but their head.
         let _ = fs::set_permissions(self.path(""), fs::Permissions::from_mode(OWN_MODE));
         crate::base::files::remove(&self.path(HEAD))?;

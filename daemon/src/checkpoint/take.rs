@@ -10,6 +10,7 @@ use ssi::proto::tape::Afterwards;
 use ssi::proto::uapi::Reason;
 use unum_api::failure::{Cause, Failure};
 
+use super::ahead::{Ahead, Basis, UNFIT};
 use super::connections::open_gate;
 use super::error::{Error, Result, declined};
 use super::files::View;
@@ -20,7 +21,7 @@ use super::frozen::Frozen;
 use super::order::Order;
 use super::pages::new_tape;
 use super::record::Recording;
-use super::store::Claim;
+use super::store::{Claim, PAGES};
 use super::writer::Writer;
 use super::{Images, new_id, random, wait};
 use crate::base::clock::now_ms;
@@ -137,8 +138,19 @@ impl Images {
         }
         let (mut may_fork, mut retries) = (!order.ends(), 0..MAX_RETRIES);
         let mut connected_attempts = if order.intent().returns { 2 } else { 0 };
+        let is_park = order.intent().returns && !order.is_dry;
+        let ahead = is_park.then(|| self.ahead.best_for(uid, &order.roots));
+        let mut ahead = ahead.flatten();
         let result = loop {
-            match self.attempt(&order, &claim, may_fork, connected_attempts > 0) {
+            let may = (may_fork, connected_attempts > 0);
+            match self.attempt(&order, &claim, may, ahead.as_deref()) {
+                Err(e)
+                    if matches!(e.0.declined_as(), Some(UNFIT | "image-damaged"))
+                        && ahead.is_some() =>
+                {
+                    tracing::warn!(pid, "all its pages are written again: {}", e.0);
+                    ahead = None;
+                }
                 Err(e) if may_fork && e.0.declined_as() == Some("no-room") => may_fork = false,
                 // It may stand still for a checkpoint of its protection.
                 Err(Error(Failure::Refused(r)))
@@ -203,8 +215,8 @@ impl Images {
         &self,
         order: &Order,
         claim: &Claim,
-        may_fork: bool,
-        may_connect: bool,
+        (may_fork, may_connect): (bool, bool),
+        ahead: Option<&Ahead>,
     ) -> Result<(Head, Plan, Arc<Tape>, BTreeSet<u32>)> {
         let (pid, own, devices) = (order.roots[0], self.here.own, shared_mounts::devices());
         let mut what = Storing {
@@ -251,17 +263,23 @@ impl Images {
             bytes = bytes.saturating_add(Scratch::of(&pids).disk_bytes);
         }
         super::vet::must(!order.is_crossing || bytes <= 10 << 30, "more than 10 GiB")?;
+        let mut written = None;
         if self.store.head(&claim.id).is_none() {
-            claim.must_fit(bytes)?;
+            // The last attempt may have borrowed that file.
+            crate::base::files::remove(&claim.path(PAGES))?;
+            written = ahead.and_then(|ahead| ahead.lend(claim));
+            let there = claim.path(PAGES).metadata().map_or(0, |file| file.len());
+            claim.must_fit(bytes.saturating_sub(there))?;
         }
-        let (writer, mut detail) = (
-            Writer::new(claim)?,
-            Detail {
-                request,
-                closed: closures(order.head.uid),
-                ..Detail::default()
-            },
-        );
+        let mut writer = Writer::new(claim)?;
+        if let Some(written) = &written {
+            writer.build_on(Basis::new(written));
+        }
+        let mut detail = Detail {
+            request,
+            closed: closures(order.head.uid),
+            ..Detail::default()
+        };
         let files = if order.is_dry {
             plan.directions.equal.clone()
         } else {

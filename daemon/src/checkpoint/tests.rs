@@ -144,7 +144,8 @@ fn long_and_scattered_runs_are_streamed_and_checked() {
     let mut memory = Vec::from_iter((0..1300_u32).flat_map(|k| k.to_le_bytes().repeat(1024)));
     let stream = |head: &Head| {
         let (image, mut all) = (Reader::open(&claim, head)?, Vec::new());
-        let read = image.stream(&image.frames, [Batch::new()?, Batch::new()?], |_, batch| {
+        let places = image.frames.all.iter().map(|frame| frame.place);
+        let read = image.stream(places, [Batch::new()?, Batch::new()?], |_, batch| {
             all.extend_from_slice(batch.data());
             Ok(())
         });

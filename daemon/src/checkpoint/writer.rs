@@ -8,23 +8,19 @@ use std::io::{BufWriter, Write};
 use std::sync::atomic::Ordering::Relaxed;
 
 use prost::Message;
-use rustix::fs::{Advice, fadvise};
 use ssi::proto::pages::PAGE_BYTES;
 use ssi::proto::tape::take_frame;
 use twox_hash::XxHash3_128;
 use zerocopy::IntoBytes;
 
+use super::ahead::{Basis, Page};
 use super::error::Result;
 use super::format::{Entry, Part, Slot};
-use super::pages::{Batch, SKIP, Worker};
+use super::page_file::{PageFile, ReadBack};
+use super::pages::{Batch, SKIP};
 use super::reader::{MAX_ENTRY_BYTES, each_entry, slots_of};
-use super::store::{Claim, PAGES, index_name};
+use super::store::{Claim, index_name};
 use crate::transport::messages::checkpoint::Head;
-
-/// No more is left unsynced, so that an fsync of the replicated log does not wait long.
-const UNSYNCED_BYTES: u64 = 64 << 20;
-/// The disk starts to write cached pages after so many bytes.
-const EAGER_BYTES: u64 = 8 << 20;
 
 pub(super) struct Writer<'a> {
     pub(super) claim: &'a Claim,
@@ -32,34 +28,23 @@ pub(super) struct Writer<'a> {
     pub(super) spare_bytes: u64,
     serial: u64,
     index: BufWriter<File>,
+    index_bytes: u64,
     sum: XxHash3_128,
-    worker: Worker,
-    /// What the worker gets next.
+    pages: PageFile<'a>,
+    /// What that gets next.
     batch: Batch,
-    pages: File,
-    /// The length of that file, and what the last version needs of it.
-    length: u64,
+    /// The slots of the last version, by their hashes and by their numbers.
     known: HashMap<[u8; 16], u32>,
     taken: Vec<bool>,
+    /// The slots that were written ahead. They come first, and have been read back.
+    basis: Option<Basis<'a>>,
     next: u32,
-    unsynced: u64,
-    written: u64,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(claim: &'a Claim) -> Result<Self> {
-        claim.make_directory()?;
-        let last = claim.store.head(&claim.id);
-        let pages = File::options()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(claim.path(PAGES))?;
-        let length = pages.metadata()?.len();
-        let (mut known, mut taken) = (
-            HashMap::new(),
-            vec![false; usize::try_from(length).unwrap_or(0) / PAGE_BYTES],
-        );
+        let (last, pages) = (claim.store.head(&claim.id), PageFile::open(claim)?);
+        let (mut known, mut taken) = (HashMap::new(), vec![false; pages.kept]);
         if let Some(last) = &last {
             each_entry(
                 File::open(claim.path(&index_name(last.serial)))?,
@@ -87,17 +72,30 @@ impl<'a> Writer<'a> {
             spare_bytes: 0,
             serial,
             index,
+            index_bytes: 0,
             sum: XxHash3_128::new(),
-            worker: Worker::writing(&claim.path(PAGES))?,
-            batch: Batch::new()?,
             pages,
-            length,
+            batch: Batch::new()?,
             known,
             taken,
+            basis: None,
             next: 0,
-            unsynced: 0,
-            written: 0,
         })
+    }
+
+    /// Builds on the pages that were written ahead. Nothing must have been added.
+    pub(super) fn build_on(&mut self, basis: Basis<'a>) {
+        self.next = basis.slots();
+        self.basis = Some(basis);
+    }
+
+    pub(super) fn basis(&mut self) -> Option<&mut Basis<'a>> {
+        self.basis.as_mut()
+    }
+
+    /// The first slot that was not written ahead.
+    pub(super) fn first_new(&self) -> u32 {
+        self.basis.as_ref().map_or(0, Basis::slots)
     }
 
     /// From now on, each page is written.
@@ -139,31 +137,10 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Begins to write a batch. Returns the last one, which is empty now.
-    fn exchange(&mut self, batch: Batch) -> Result<Option<Batch>> {
-        let mut last = self.worker.wait()?;
-        last.iter_mut().for_each(|last| last.slots.clear());
-        let new = batch.slots.iter().filter(|slot| **slot != SKIP);
-        let bytes = (new.clone().count() * PAGE_BYTES) as u64;
-        let end = new
-            .max()
-            .map_or(0, |slot| (u64::from(*slot) + 1) * PAGE_BYTES as u64);
-        self.claim.grow(end.saturating_sub(self.length))?;
-        self.length = self.length.max(end);
-        if self.unsynced >= UNSYNCED_BYTES {
-            self.sync()?;
-        } else if self.unsynced % EAGER_BYTES + bytes >= EAGER_BYTES {
-            let _ = fadvise(&self.pages, 0, None, Advice::DontNeed);
-        }
-        (self.unsynced, self.written) = (self.unsynced + bytes, self.written + bytes);
-        self.worker.begin(batch);
-        Ok(last)
-    }
-
     fn hand_over(&mut self) -> Result<()> {
         let full = std::mem::replace(&mut self.batch, Batch::new()?);
         // Its pages are there already.
-        if let Some(used) = self.exchange(full)? {
+        if let Some(used) = self.pages.exchange(full)? {
             self.batch = used;
         }
         Ok(())
@@ -173,20 +150,29 @@ impl<'a> Writer<'a> {
     pub(super) fn add_batch(&mut self, mut batch: Batch, mut list: &[u8]) -> Result<Option<Batch>> {
         let mut left = &batch.buffer[..];
         while !list.is_empty() {
-            let (data, tail) = take_frame(&mut left, &mut list)?;
-            let mut slots = Vec::new();
-            for page in data.chunks(PAGE_BYTES) {
-                let (slot, is_new) = self.place(XxHash3_128::oneshot(page));
+            let frame = take_frame(&mut left, &mut list)?;
+            let pages = match &mut self.basis {
+                Some(basis) => basis.pages_of(frame)?,
+                None => frame.data.chunks(PAGE_BYTES).map(Page::new).collect(),
+            };
+            let mut slots = Vec::with_capacity(pages.len() * size_of::<Slot>());
+            for page in &pages {
+                let (slot, is_new) = match *page {
+                    Page::Omitted(slot) | Page::Known(slot) => (slot, false),
+                    Page::New(hash) => self.place(hash),
+                };
                 slots.extend_from_slice(slot.as_bytes());
-                batch
-                    .slots
-                    .push(if is_new { slot.number.get() } else { SKIP });
+                if !matches!(page, Page::Omitted(_)) {
+                    batch
+                        .slots
+                        .push(if is_new { slot.number.get() } else { SKIP });
+                }
             }
             self.append(&Entry {
                 part: Part::Pages.into(),
-                bytes: u32::try_from(data.len()).unwrap_or(u32::MAX),
+                bytes: u32::try_from(pages.len() * PAGE_BYTES).unwrap_or(u32::MAX),
                 slots,
-                tail: tail.to_vec(),
+                tail: frame.tail.to_vec(),
                 ..Entry::default()
             })?;
         }
@@ -194,22 +180,17 @@ impl<'a> Writer<'a> {
             .store
             .moved_bytes
             .fetch_add(batch.data().len() as u64, Relaxed);
-        Ok(self.exchange(batch)?.filter(|last| last.number.is_some()))
-    }
-
-    fn sync(&mut self) -> Result<()> {
-        self.worker.wait()?;
-        self.unsynced = 0;
-        self.pages.sync_data()?;
-        let _ = fadvise(&self.pages, 0, None, Advice::DontNeed);
-        Ok(())
+        Ok(self
+            .pages
+            .exchange(batch)?
+            .filter(|last| last.number.is_some()))
     }
 
     /// Adds an entry that has its slots.
     pub(super) fn append(&mut self, entry: &Entry) -> Result<()> {
         let body = entry.encode_to_vec();
         self.claim.grow(body.len() as u64)?;
-        self.written += body.len() as u64;
+        self.index_bytes += body.len() as u64;
         for part in [
             &u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes()[..],
             &body,
@@ -260,21 +241,32 @@ impl<'a> Writer<'a> {
     /// Waits for the disk, and has `head` name this version.
     pub(super) fn finish(&mut self, head: &mut Head) -> Result<()> {
         self.hand_over()?;
-        self.sync()?;
+        self.pages.sync()?;
         self.index.flush()?;
         self.index.get_ref().sync_all()?;
-        (head.serial, head.written_bytes) = (self.serial, self.written);
+        let ahead_bytes = u64::from(self.first_new()) * PAGE_BYTES as u64;
+        head.serial = self.serial;
+        head.written_bytes = ahead_bytes + self.pages.written_bytes + self.index_bytes;
         head.index_hash = self.sum.finish_128().to_le_bytes().to_vec();
-        self.taken
-            .resize(self.taken.len().max(self.next as usize), true);
+        self.pages.kept = self.pages.kept.max(self.next as usize);
         Ok(())
     }
-}
 
-impl Drop for Writer<'_> {
-    /// An unfinished version gives its room back.
-    fn drop(&mut self) {
-        self.worker.stop();
-        let _ = self.pages.set_len((self.taken.len() * PAGE_BYTES) as u64);
+    /// Reads the finished version back, but for the pages that were written ahead.
+    pub(super) fn verify(
+        &self,
+        head: &Head,
+        mut goes_on: impl FnMut() -> Result<()>,
+    ) -> Result<()> {
+        let (mut read_back, first) = (ReadBack::new(self.claim)?, self.first_new());
+        let index = File::open(self.claim.path(&index_name(head.serial)))?;
+        each_entry(index, head, |_, entry| {
+            let mut new = slots_of(&entry)?
+                .iter()
+                .filter(|slot| slot.number.get() >= first);
+            new.try_for_each(|slot| read_back.add(*slot))?;
+            goes_on()
+        })?;
+        read_back.finish()
     }
 }

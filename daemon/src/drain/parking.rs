@@ -21,7 +21,7 @@ use super::{Drainer, NEXT_KERNEL, Plan, without_callers};
 use crate::base::next_kernel;
 use crate::base::priority::{inherited, like_caller};
 use crate::base::user::User;
-use crate::checkpoint::{Images, Roster, hooks};
+use crate::checkpoint::{Images, Roster, WrittenAhead, hooks};
 use crate::migration::companions::convoys;
 use crate::migration::plan::Plan as MovePlan;
 use crate::placement::reports::{
@@ -69,13 +69,20 @@ pub(super) async fn park_here(
     plan: &Plan,
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    let (copy, this) = (plan.clone(), Arc::clone(images));
-    let (roster, (programs, staying)) = blocking(inherited(move || {
-        let roster = this.roster(roles.here(Vec::new()), None);
-        let all = (roster.programs.clone(), roster.staying.clone());
-        (roster, to_park(all, &copy, true))
-    }))
-    .await?;
+    let choose = || {
+        let (copy, this, roles) = (plan.clone(), Arc::clone(images), roles.clone());
+        blocking(inherited(move || {
+            let roster = this.roster(roles.here(Vec::new()), None);
+            let all = (roster.programs.clone(), roster.staying.clone());
+            (Arc::new(roster), to_park(all, &copy, true))
+        }))
+    };
+    let mut chosen = choose().await?;
+    let ahead = write_ahead(images, plan, (&chosen.0, &chosen.1.0), to).await;
+    if ahead.as_ref().is_some_and(|ahead| ahead.has_taken_time) {
+        chosen = choose().await?;
+    }
+    let (roster, (programs, staying)) = chosen;
     send_all(
         to,
         staying.into_iter().map(Progress::from).collect::<Vec<_>>(),
@@ -84,7 +91,21 @@ pub(super) async fn park_here(
     if !programs.is_empty() {
         warn_of_next_kernel(to).await?;
     }
-    park(images, plan, Arc::new(roster), programs, to).await
+    park(images, plan, roster, programs, to).await
+}
+
+/// Writes the memory of programs ahead of their park, unless that is a dry run.
+async fn write_ahead(
+    images: &Arc<Images>,
+    plan: &Plan,
+    programs: (&Arc<Roster>, &[Program]),
+    to: &ToCaller,
+) -> Option<WrittenAhead> {
+    let has_deadline = plan.within.is_some() && !plan.extend;
+    match plan.dry_run {
+        true => None,
+        false => Some(images.write_ahead(programs, has_deadline, to).await),
+    }
 }
 
 /// Like [`without_callers`], but a process that only waits for a dry run spares nothing but itself. Blocks.
@@ -313,6 +334,25 @@ impl Drainer {
         is_better
     }
 
+    /// The programs to park after the moves of a drain, in which those of `staying` have stayed.
+    async fn rest_to_park(
+        &self,
+        plan: &Plan,
+        staying: &BTreeSet<u32>,
+    ) -> Result<(Arc<Roster>, Vec<Program>), Failure> {
+        let mut roster = self.roster().await?;
+        if !plan.may_park() {
+            Arc::make_mut(&mut roster).leave_logins();
+        }
+        let (all, copy) = (roster.programs.clone(), plan.clone());
+        let (mut programs, _) = blocking(move || to_park((all, Vec::new()), &copy, false)).await?;
+        // A drain does not report a service of the machine that it leaves alone.
+        programs.retain(|program| {
+            staying.contains(&program.pid) || plan.may_park() && roster.is_named(program)
+        });
+        Ok((roster, programs))
+    }
+
     pub(super) async fn drain_or_park(
         self: &Arc<Self>,
         user: User,
@@ -353,18 +393,12 @@ impl Drainer {
             .err()
             .is_none_or(|f| f.declined_as() == Some(NOT_SAFE));
         if has_moved && (plan.may_park() || !staying.is_empty()) {
-            let mut roster = self.roster().await?;
-            if !plan.may_park() {
-                Arc::make_mut(&mut roster).leave_logins();
-            }
-            let (all, copy) = (roster.programs.clone(), plan.clone());
-            let (mut programs, _) =
-                blocking(move || to_park((all, Vec::new()), &copy, false)).await?;
             let pids: BTreeSet<_> = staying.iter().map(|p| p.pid).collect();
-            // A drain does not report a service of the machine that it leaves alone.
-            programs.retain(|program| {
-                pids.contains(&program.pid) || plan.may_park() && roster.is_named(program)
-            });
+            let (mut roster, mut programs) = self.rest_to_park(&plan, &pids).await?;
+            let ahead = write_ahead(&self.images, &plan, (&roster, &programs), to).await;
+            if ahead.as_ref().is_some_and(|ahead| ahead.has_taken_time) {
+                (roster, programs) = self.rest_to_park(&plan, &pids).await?;
+            }
             let parked = BTreeSet::from_iter(programs.iter().map(|program| program.pid));
             staying.retain(|p| !parked.contains(&p.pid));
             // Nothing is ended after the deadline, or when an uncordon has cancelled the drain.

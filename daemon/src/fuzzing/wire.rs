@@ -85,9 +85,13 @@ fn of_lock(body: &[u8]) {
 
 fn of_batch(payload: &[u8]) {
     let (mut buffer, mut list) = (payload, payload);
-    if let Ok((data, tail)) = take_frame(&mut buffer, &mut list) {
-        assert_eq!([data, buffer].concat(), payload);
-        assert_eq!([tail, list].concat(), payload[size_of::<Sizes>()..]);
+    if let Ok(frame) = take_frame(&mut buffer, &mut list) {
+        let omitted = frame.omitted.map_or(&[][..], zerocopy::IntoBytes::as_bytes);
+        assert_eq!([frame.data, buffer].concat(), payload);
+        assert_eq!(
+            [frame.tail, omitted, list].concat(),
+            payload[size_of::<Sizes>()..]
+        );
     }
 }
 

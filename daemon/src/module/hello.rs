@@ -99,6 +99,11 @@ impl Kmod {
         self.knows_openers()
     }
 
+    /// Whether memory can be written ahead of a park, and be read after the resume. The same holds for that.
+    pub fn shortens_parks(&self) -> bool {
+        self.knows_openers()
+    }
+
     /// The version of the netlink protocol that the module speaks. It may be that of the last release.
     pub fn version(&self) -> u32 {
         self.version

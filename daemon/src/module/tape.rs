@@ -4,11 +4,12 @@
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::Shutdown;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{setsockopt, sockopt::SndBufForce};
 use ssi::proto::id::{NodeId, PID_BITS};
 use ssi::proto::tape::{Afterwards, BUFFERS, Head, SILENCE_MS};
@@ -118,6 +119,17 @@ impl Tape {
         rustix::io::ioctl_fionread(&self.0) != Ok(0)
     }
 
+    /// Waits at most so long for a frame, or for the end of the tape. Returns whether that has come.
+    pub fn await_frame(&self, most: Duration) -> bool {
+        let mut all = [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)];
+        let ms = most.as_micros().div_ceil(1000);
+        poll(
+            &mut all,
+            PollTimeout::try_from(ms).unwrap_or(PollTimeout::MAX),
+        )
+        .is_ok_and(|ready| ready != 0)
+    }
+
     /// Has both sides give up.
     pub fn cut(&self) {
         let _ = self.0.shutdown(Shutdown::Both);
@@ -195,6 +207,29 @@ impl Kmod {
         }
     }
 
+    /// Has the module write the memory of a running process to a tape, without what it shares with the fork `last`.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn write_ahead(
+        &self,
+        (pid, may_fork): (u32, bool),
+        (token, last): (u64, Option<u64>),
+        tape: OwnedFd,
+    ) -> Result<(), Error> {
+        let fd = tape.as_raw_fd().cast_unsigned();
+        let fill = |w: &mut uapi::Writer<'_>| {
+            w.u32(Attr::Pid, pid)?;
+            w.u32(Attr::Fd, fd)?;
+            if may_fork {
+                w.bytes(Attr::Fork, &[])?;
+            }
+            w.bytes(Attr::Tokens, last.as_slice().as_bytes())?;
+            w.u64(Attr::Token, token)
+        };
+        self.call_with(Cmd::WriteAhead, &fill, tape).await.map(drop)
+    }
+
     /// Has the client of NFS ask its server again about the files of a user.
     ///
     /// # Errors
@@ -206,19 +241,20 @@ impl Kmod {
     }
 
     /// Has the module read an expected family from a tape. With `is_same_machine`, it gets the connections behind the gate.
+    /// Without a `token`, the members run already, and the tape has the pages that they lack.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn play(
         &self,
-        token: u64,
+        token: Option<u64>,
         members: &[u64],
         is_same_machine: bool,
         tape: OwnedFd,
     ) -> Result<(), Error> {
         let fd = tape.as_raw_fd().cast_unsigned();
         let fill = |w: &mut uapi::Writer<'_>| {
-            w.u64(Attr::Token, token)?;
+            token.map_or(Ok(()), |token| w.u64(Attr::Token, token))?;
             w.u32(Attr::Fd, fd)?;
             if is_same_machine {
                 w.bytes(Attr::SameMachine, &[])?;

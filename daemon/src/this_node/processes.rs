@@ -18,7 +18,7 @@ use crate::transport::messages::{List, Processes, Request};
 use crate::transport::scatter_gather;
 
 /// The processes that have a role on this node, at one moment.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Roles {
     /// Those of this node that run on others.
     pub(crate) away: BTreeSet<u32>,

@@ -174,7 +174,7 @@ impl Adopted {
         }
     }
 
-    /// Has its pages installed before it runs, so that a damaged image starts nothing.
+    /// Lets a tape bring its pages before the commit.
     pub fn fill_first(&mut self) {
         if let (Some(pager), Some(memory)) = (&self.pager, self.last.memory.take()) {
             pager.set_place(memory);

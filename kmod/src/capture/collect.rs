@@ -117,7 +117,38 @@ impl Snapshot {
         Ok(leader.post_stopped(note)?)
     }
 
-    /// Waits until the leader has done that.
+    /// Like [`Self::collect`], but records nothing: the process is only to make system calls.
+    ///
+    /// # Errors
+    /// The reason why it cannot.
+    pub fn lend_area(self: &Arc<Self>) -> Judged<Arc<Order>> {
+        let (puppets, me) = (self.threads()?, self.clone());
+        let slots = puppets.len() as u64;
+        let map = act_of(move |_| {
+            match me.map_area(slots) {
+                Ok(()) => {
+                    let was_stopped = later().stopped != 0;
+                    me.state.lock().was_stopped = was_stopped;
+                }
+                Err(r) => me.threads.refuse(r),
+            }
+            Ok(Next::Stay)
+        })?;
+        let leader = puppets.first().ok_or(Refusal::new(Reason::Ending))?;
+        Ok(leader.post_stopped(map)?)
+    }
+
+    /// Maps the park area. Runs in the leader. If the migration was cancelled meanwhile, nothing is done.
+    fn map_area(&self, slots: u64) -> Judged<()> {
+        if self.state.lock().is_over {
+            return Err(Refusal::new(Reason::Unreachable));
+        }
+        let base = Caller::new()?.map_area(0, slots * SLOT_BYTES)?;
+        self.state.lock().changes.area = Some((base, 2 * PAGE64 + slots * SLOT_BYTES));
+        Ok(())
+    }
+
+    /// Waits until the leader has done either.
     ///
     /// # Errors
     /// The reason why the process cannot move.
@@ -146,12 +177,8 @@ impl Snapshot {
         own: Option<Arc<Names>>,
         tables: SharedTables,
     ) -> Judged<()> {
-        if self.state.lock().is_over {
-            return Err(Refusal::new(Reason::Unreachable));
-        }
+        self.map_area(slots)?;
         let pid = self.threads.pid;
-        let base = Caller::new()?.map_area(0, slots * SLOT_BYTES)?;
-        self.state.lock().changes.area = Some((base, 2 * PAGE64 + slots * SLOT_BYTES));
         // Before the signals are read: either the timer has expired and its signal is pending, or it expires at the
         // target.
         let itimer = task::take_itimer();

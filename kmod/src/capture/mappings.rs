@@ -67,6 +67,19 @@ pub(super) fn judge_memory(memory: &Memory, own: &OwnFiles, converted: &[Inode])
     judge_stacks(memory, &vmas)
 }
 
+/// Whether a fork may be ordered. It could wait for a handler of userfaultfd, copy what a device has pinned, or need huge pages
+/// that nobody has reserved.
+///
+/// # Errors
+/// Those of [`Memory::vmas`].
+pub fn suits_fork(memory: &Memory) -> Result<bool> {
+    let is_unusual = |v: &Vma| {
+        v.flags & (VM_PFNMAP | VM_IO | VM_NOT_CARRIED) != 0 && !matches!(v.special, 1 | 2)
+            || mm::is_hugetlb(v.flags)
+    };
+    Ok(!memory.vmas()?.0.iter().any(is_unusual))
+}
+
 /// Whether a mapping is a stack whose pages follow the image. Those of a small one are needed at once.
 pub(super) fn follows_as_stack(v: &Vma) -> bool {
     const SMALL_BYTES: u64 = 1 << 20;

@@ -37,6 +37,7 @@ pub use conversion::{convert, converting, wait_for_conversion, wait_for_release}
 pub use ipc::{IpcId, OwnIpc};
 pub use judge::{at_home, check, is_away, judge, judge_machine, settled, Children, Move};
 pub use limits::{members_for, Limit};
+pub use mappings::suits_fork;
 pub use notes::Sent;
 pub use own::{Names, OwnFiles, Together};
 pub use refusal::{Judged, Refusal};

@@ -29,12 +29,20 @@ pub(super) fn play(req: &Request<'_>, a: &Attrs<'_>) -> Result {
     }
     let tape = Tape::of_caller(a.u32(Attr::Fd)?, a.get(Attr::SameMachine).is_some())?;
     let here = link::me().ok_or(ENXIO)?;
-    migration::play(
-        tape,
-        here,
-        a.u64(Attr::Token)?,
-        records(a.bytes(Attr::Tokens)?)?,
-    )?;
+    let (token, pagers) = (a.u64(Attr::Token).ok(), records(a.bytes(Attr::Tokens)?)?);
+    migration::play(tape, here, token, pagers)?;
+    req.answer(&[])
+}
+
+#[inline(never)]
+pub(super) fn write_ahead(req: &Request<'_>, a: &Attrs<'_>) -> Result {
+    migration::write_ahead(migration::Round {
+        tape: Tape::of_caller(a.u32(Attr::Fd)?, false)?,
+        pid: a.u32(Attr::Pid)?,
+        token: a.u64(Attr::Token)?,
+        last: a.u64(Attr::Tokens).ok(),
+        may_fork: a.get(Attr::Fork).is_some(),
+    })?;
     req.answer(&[])
 }
 

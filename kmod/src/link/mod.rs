@@ -384,7 +384,10 @@ pub fn send_shared(
     if me() == Some(peer) {
         return tape::send(kind, &payload);
     }
-    let peer = find(peer, ENOTCONN)?;
+    let Ok(peer) = find(peer, ENOTCONN) else {
+        // This machine may have joined a cluster since its pager has begun with a tape.
+        return tape::send(kind, &payload);
+    };
     if payload.len() > MAX_PAYLOAD_BYTES {
         return Err(EMSGSIZE);
     }

@@ -7,7 +7,7 @@ use crate::linux::{POLLIN, POLLOUT};
 use crate::proto::process::Notice;
 use crate::proto::runs::data_and_tail;
 use crate::proto::tape::{
-    take_frame, Head, Sizes, BUFFERS, BUFFER_PAGES, FULL_LIST_BYTES, SILENCE_MS,
+    take_frame, Head, Omitted, Sizes, BUFFERS, BUFFER_PAGES, FULL_LIST_BYTES, OMITS, SILENCE_MS,
 };
 use crate::proto::wire::{self, Kind, MAX_PAYLOAD_BYTES};
 use crate::sys::fs::file::Held;
@@ -89,20 +89,29 @@ impl Tape {
     pub fn write(&self, kind: Kind, payload: &[u8]) -> Result {
         let mut batches = self.batches.lock();
         if kind == Kind::PageRuns {
-            return self.add(&mut batches, payload);
+            return self.add(&mut batches, data_and_tail(payload)?, &[]);
         }
         self.flush(&mut batches)?;
         self.put(kind, payload)
     }
 
-    fn add(&self, b: &mut Batches, frame: &[u8]) -> Result {
-        let (data, tail) = data_and_tail(frame)?;
+    /// Writes the data and the tail of a frame of pages, of which some are omitted.
+    ///
+    /// # Errors
+    /// Those of [`Self::write`].
+    pub fn write_without(&self, frame: (&[u8], &[u8]), omitted: &Omitted) -> Result {
+        self.add(&mut self.batches.lock(), frame, omitted.as_bytes())
+    }
+
+    fn add(&self, b: &mut Batches, (data, tail): (&[u8], &[u8]), omitted: &[u8]) -> Result {
+        let mark = if omitted.is_empty() { 0 } else { OMITS };
+        let sizes = Sizes::new(data.len() | mark, tail.len().saturating_add(omitted.len()));
         if b.pages + data.len() / PAGE > BUFFER_PAGES || b.list.len() >= FULL_LIST_BYTES {
             self.flush(b)?;
         }
         let number = b.sent % BUFFERS;
         b.list
-            .reserve(size_of::<(U32, Sizes)>() + tail.len(), GFP_KERNEL)?;
+            .reserve(size_of::<(U32, Sizes, Omitted)>() + tail.len(), GFP_KERNEL)?;
         if b.list.is_empty() {
             if b.sent >= BUFFERS && self.read(&mut KVVec::new())?.0 != Kind::Batch {
                 return Err(EPROTO);
@@ -112,7 +121,7 @@ impl Tape {
         }
         b.buffers.get_mut(number).ok_or(EIO)?.write(b.pages, data);
         b.pages += data.len() / PAGE;
-        for part in [Sizes::new(data.len(), tail.len()).as_bytes(), tail] {
+        for part in [sizes.as_bytes(), tail, omitted] {
             b.list.extend_from_slice(part, GFP_KERNEL)?;
         }
         Ok(())
@@ -139,8 +148,8 @@ impl Tape {
             .ok_or(EPROTO)?
             .bytes();
         while !list.is_empty() {
-            let (data, tail) = take_frame(&mut buffer, &mut list)?;
-            each(data, tail)?;
+            let frame = take_frame(&mut buffer, &mut list)?;
+            each(frame.data, frame.tail)?;
         }
         loop {
             match self.say(Kind::Batch, Notice::new(0, 0).as_bytes()) {

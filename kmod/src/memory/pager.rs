@@ -21,6 +21,7 @@
 mod collapse;
 mod early;
 mod installer;
+mod lazy;
 mod parcel;
 mod place;
 mod receive;
@@ -101,6 +102,8 @@ struct Inner {
     asked_all: bool,
     /// Whether its pages come before the commit, which has not come yet.
     is_early: bool,
+    /// Whether its process may run before a tape has brought all pages.
+    is_lazy: bool,
     /// Whether the process has ended or runs another program. Its children may still need pages.
     is_released: bool,
     prefetch: Prefetch,

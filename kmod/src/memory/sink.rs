@@ -7,6 +7,7 @@ use crate::link::{self, Payload, Urgency};
 use crate::proto::flow::Pace;
 use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
+use crate::proto::tape::Omitted;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
 use kernel::sync::Arc;
@@ -26,6 +27,14 @@ pub trait Sink: Send + Sync {
     /// # Errors
     /// `ENOTCONN` when nobody needs the pages any more; `ENOBUFS`, `ENOMEM`.
     fn write(&self, class: Class, kind: Kind, pages: Payload, urgency: Urgency) -> Result;
+
+    /// Writes the data and the tail of a frame whose other pages the reader has already.
+    ///
+    /// # Errors
+    /// Those of [`Self::write`]; `EINVAL` unless this is a tape.
+    fn write_without(&self, _frame: (&[u8], &[u8]), _omitted: &Omitted) -> Result {
+        Err(EINVAL)
+    }
 
     /// Waits a while for room for pages that were not requested. Returns how many bytes the next frame may have; none if there
     /// is no room yet.
@@ -111,6 +120,10 @@ impl Sink for Arc<Tape> {
     fn write(&self, _: Class, kind: Kind, pages: Payload, _: Urgency) -> Result {
         // A frame that is half written must not be tried again.
         Tape::write(self, kind, &pages).map_err(|_| ENOTCONN)
+    }
+
+    fn write_without(&self, frame: (&[u8], &[u8]), omitted: &Omitted) -> Result {
+        Tape::write_without(self, frame, omitted).map_err(|_| ENOTCONN)
     }
 
     fn await_room(&self, _: Pace) -> Result<Option<usize>> {

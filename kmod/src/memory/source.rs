@@ -7,6 +7,7 @@
 //! pages with data are pushed without a request. An end marker after all pages, see
 //! [`completion`](crate::proto::completion), tells the target that it has everything.
 
+mod baseline;
 mod frame;
 mod huge;
 mod kin;
@@ -14,6 +15,7 @@ mod pour;
 mod push;
 mod read;
 
+pub use self::baseline::{baselines, Baseline};
 pub use self::kin::Kin;
 pub use self::pour::{born, forked, forking};
 
@@ -64,6 +66,8 @@ pub struct Source {
     memory: Origin,
     /// What takes its place when the process goes on.
     fork: SetOnce<Origin>,
+    /// The pages that the reader of its tape has already.
+    baseline: SetOnce<Arc<Baseline>>,
     /// In the order of addresses.
     ranges: KVVec<Range>,
     /// Durations of the migration, for the report when the target has all pages.
@@ -120,7 +124,7 @@ impl Source {
                 migration,
                 pid,
                 user,
-                sink, memory, fork: SetOnce::new(), ranges,
+                sink, memory, fork: SetOnce::new(), baseline: SetOnce::new(), ranges,
                 timing,
                 kin,
                 has_kin,

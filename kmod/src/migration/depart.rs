@@ -7,7 +7,7 @@
 //! need much stack are not inlined, because their frames would add up.
 
 use super::deputies::{turn_into_deputies, Closer};
-use super::movers::{enter, stay, Mover, Movers};
+use super::movers::{begin_to_leave, stay, Mover, Movers};
 use super::outgoing::{leaving, Leaving, Stage};
 use super::probes::Moving;
 use super::refused::refused;
@@ -137,17 +137,8 @@ pub fn migrate(
     let mut forwarded = KVec::new();
     forwarded.extend_from_slice(there.forwarded, GFP_KERNEL)?;
     let paths = (devices, forwarded, there.pauses);
-    let process = match known {
-        Some(p) => {
-            if !p.replace_role(Role::Guest, Role::Leaving) {
-                return Ok(Some(Refusal::new(Reason::Moving)));
-            }
-            p
-        }
-        None => match enter(pid, here, &leader) {
-            Err(e) if e == EEXIST => return Ok(Some(Refusal::new(Reason::Moving))),
-            p => p?,
-        },
+    let Some(process) = begin_to_leave((pid, known), here, &leader)? else {
+        return Ok(Some(Refusal::new(Reason::Moving)));
     };
     let (moving, children) = (
         (process.clone(), companions),

@@ -22,7 +22,7 @@ const FLAGS: u64 = 0x200 | 0x400 | 0x4000 | 0x80_0000 | 1 << 34;
 /// How long to wait for the end of a child, or of a checkpoint that is given up, ms.
 const END_MS: u32 = 5000;
 
-/// The pages of a member that goes on.
+/// The pages of a process that goes on.
 pub(super) struct Fork {
     pub(super) source: Arc<Source>,
 }
@@ -87,15 +87,19 @@ pub(super) fn in_between<T>(
     result
 }
 
-/// Has `source` read the memory of a fork from now on. Returns nothing if the member cannot fork, as at its limit of processes.
+/// Whether a stopped process can fork.
+pub(super) fn can_fork(leader: &TaskRef, snapshot: &Snapshot) -> bool {
+    // The child would use up a PID of a sandbox.
+    !(snapshot.was_stopped() || leader.is_filtered() || inner_pids::is_inside(leader.tid()))
+}
+
+/// Has `source` read the memory of a fork from now on. Returns nothing if the member cannot fork.
 pub(super) fn fork(
     leader: &TaskRef,
     snapshot: &Snapshot,
     source: &Arc<Source>,
 ) -> Result<Option<Fork>> {
-    let tid = leader.tid();
-    // The child would use up a PID of a sandbox.
-    if snapshot.was_stopped() || leader.is_filtered() || inner_pids::is_inside(tid) {
+    if !can_fork(leader, snapshot) {
         return Ok(None);
     }
     let (mappings, _) = Memory::of(leader).ok_or(ESRCH)?.vmas()?;
@@ -105,7 +109,20 @@ pub(super) fn fork(
     {
         source.pour(left_out.start..left_out.end)?;
     }
-    forking::insert(tid.into(), source.clone())?;
+    let Some(memory) = copy_memory(leader, snapshot)? else {
+        return Ok(None);
+    };
+    source.read_fork(memory);
+    forked::replace(source.pid.into(), source.clone())?;
+    Ok(Some(Fork {
+        source: source.clone(),
+    }))
+}
+
+/// The memory of a fork of a process that [`can_fork`]. Returns nothing if that fails, as at its limit of processes.
+pub(super) fn copy_memory(leader: &TaskRef, snapshot: &Snapshot) -> Result<Option<Memory>> {
+    let (tid, place) = (leader.tid(), mailbox()?);
+    forking::insert(tid.into(), place.clone())?;
     let child = in_between(snapshot, |puppet| {
         let at = puppet.scratch();
         let call = Syscall::new(nr::CLONE3, &[at, 64])
@@ -116,11 +133,5 @@ pub(super) fn fork(
         wait_until(|| TaskRef::find(child as u32).is_none());
     }
     forking::remove(tid.into());
-    if !source.reads_fork() {
-        return Ok(None);
-    }
-    forked::replace(source.pid.into(), source.clone())?;
-    Ok(Some(Fork {
-        source: source.clone(),
-    }))
+    Ok(place.get())
 }

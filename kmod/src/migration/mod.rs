@@ -24,6 +24,7 @@
 //! until the target reports that it has the process or never had it, or until the target no longer answers. In the last
 //! case, the process ends when it has surely ended at the target.
 
+mod ahead;
 mod arrive;
 mod depart;
 mod deputies;
@@ -45,6 +46,7 @@ pub mod starts;
 mod store;
 mod take_over;
 
+pub use ahead::{write_ahead, Round};
 pub use depart::{migrate, AtTarget};
 pub use incoming::{become_guest, cancel, expect};
 pub use pause::proceed;

@@ -91,11 +91,29 @@ pub(super) fn stay(p: &Arc<Process>, here: NodeId) {
     }
 }
 
+/// Marks a process as leaving, of which this node has the entry `known`. Returns nothing if it is leaving already.
+///
+/// # Errors
+/// `ENOMEM`.
+pub(super) fn begin_to_leave(
+    (pid, known): (u32, Option<Arc<Process>>),
+    here: NodeId,
+    leader: &TaskRef,
+) -> Result<Option<Arc<Process>>> {
+    match known {
+        Some(p) => Ok(p.replace_role(Role::Guest, Role::Leaving).then_some(p)),
+        None => match enter(pid, here, leader) {
+            Err(e) if e == EEXIST => Ok(None),
+            p => p.map(Some),
+        },
+    }
+}
+
 /// The entry of a process of this node that is about to leave it for the first time, or again.
 ///
 /// # Errors
 /// `EEXIST` when it is leaving already; `ENOMEM`.
-pub(super) fn enter(pid: u32, here: NodeId, leader: &TaskRef) -> Result<Arc<Process>> {
+fn enter(pid: u32, here: NodeId, leader: &TaskRef) -> Result<Arc<Process>> {
     let before = returned::of(pid);
     let (from, hops) = before.map_or((None, 0), |r| (Some(r.from), r.hops));
     let comm = TaskRef::find(pid).map_or_else(|| leader.comm(), |main| main.comm());

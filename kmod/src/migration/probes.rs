@@ -14,6 +14,7 @@ use crate::puppet::{puppets, Puppet};
 use crate::sys::fs::file::{Detours, DETOUR_SWITCH, PROXIES};
 use crate::sys::fs::{nfs, stat};
 use crate::sys::mm::missing::{ForkProbes, FORK_SWITCH, FORK_USERS};
+use crate::sys::mm::oom;
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{forbid_opening, review_later, Switch, User, Users};
 use crate::sys::probe::pids::{Choice, CHOICE_SWITCH};
@@ -113,6 +114,7 @@ pub fn review() {
     keep(exits::SWITCH, || knows_tasks() || super::starts::is_on());
     keep(CHOICE_SWITCH, Choice::exists);
     keep(FORK_SWITCH, || FORK_USERS.any());
+    keep(oom::SWITCH, || oom::USERS.any());
     keep(task::DEADLINE_SWITCH, task::is_deadline_due);
     keep(seccomp::SWITCH, has_filtered_puppet);
     keep(stat::SWITCH, Permutation::exists);

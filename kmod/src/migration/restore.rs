@@ -3,11 +3,13 @@
 //! An arrival from a disk: passes the frames of its tape on, as if they came from a link.
 
 use super::{arrive, incoming};
+use crate::link;
 use crate::link::tape::{playing, Tape};
 use crate::memory::pager;
 use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
 use crate::proto::runs::{data_and_tail, runs_apart};
+use crate::proto::tape::LAZILY;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
 use crate::sys::sync::work::{self, Queue};
@@ -18,32 +20,52 @@ use kernel::sync::Arc;
 const CLAIMS: u32 = 250;
 const CLAIM_MS: u32 = 20;
 
-/// Reads the tape of an arrival that is expected from `here`. `pagers` are the tokens of its members.
+/// Reads the tape of an `arrival` that is expected from `here`. `tokens` are those of its members. Without an arrival, the tape
+/// goes on with the lazy pagers among them.
 ///
 /// # Errors
 /// `ENOMEM`.
-pub fn play(tape: Arc<Tape>, here: NodeId, token: u64, mut pagers: KVVec<u64>) -> Result {
-    pagers.push(token, GFP_KERNEL)?;
+pub fn play(tape: Arc<Tape>, here: NodeId, arrival: Option<u64>, mut tokens: KVVec<u64>) -> Result {
+    tokens.extend_from_slice(arrival.as_slice(), GFP_KERNEL)?;
     work::spawn_in(Queue::Migrations, move || {
-        let mut result = pagers.iter().try_for_each(|token| claim(&tape, *token));
-        let mut buffer = KVVec::new();
-        while result.is_ok() {
-            result = tape
-                .read(&mut buffer)
-                .and_then(|(kind, payload)| frame(&tape, here, kind, payload));
-            incoming::works(here, token);
-        }
+        let claimed = tokens.iter().try_for_each(|token| claim(&tape, *token));
+        let begun = claimed.and_then(|()| match arrival {
+            Some(_) => Ok(here),
+            None => go_on(here, &tokens),
+        });
+        let result = begun.and_then(|here| read_all(&tape, here, arrival, &tokens));
         pr_debug!("a tape ends: {:?}\n", result);
-        if owns(&tape, token) {
+        if let Some(token) = arrival.filter(|token| owns(&tape, *token)) {
             incoming::aborted(here, token);
         }
-        for token in pagers
+        for token in tokens
             .into_iter()
             .filter(|token| playing::remove_exact(*token, &tape))
         {
-            pager::pager_of(here, token).inspect(|pager| pager.abort());
+            let eager = pager::pager_of(here, token).filter(|pager| !pager.is_lazy());
+            eager.inspect(|pager| pager.abort());
         }
     })
+}
+
+/// Has the lazy pagers ask for their pages. Returns the node that this machine was when they began.
+fn go_on(mut here: NodeId, tokens: &[u64]) -> Result<NodeId> {
+    let all = tokens.iter().filter_map(|token| pager::pagers::get(*token));
+    for pager in all.filter(|pager| pager.is_lazy()) {
+        pager.ask_again()?;
+        here = pager.source;
+    }
+    let v = Notice::new(*tokens.first().ok_or(EINVAL)?, 0);
+    link::report(here, Kind::Ready, wire::bytes(&v)).map(|()| here)
+}
+
+fn read_all(tape: &Tape, here: NodeId, arrival: Option<u64>, tokens: &[u64]) -> Result {
+    let mut buffer = KVVec::new();
+    loop {
+        let (kind, payload) = tape.read(&mut buffer)?;
+        frame(tape, (here, tokens), kind, payload)?;
+        arrival.inspect(|token| incoming::works(here, *token));
+    }
 }
 
 fn owns(tape: &Tape, token: u64) -> bool {
@@ -73,7 +95,7 @@ fn pages(tape: &Tape, here: NodeId, data: &[u8], tail: &[u8]) -> Result {
     Ok(())
 }
 
-fn frame(tape: &Tape, here: NodeId, kind: Kind, payload: &[u8]) -> Result {
+fn frame(tape: &Tape, (here, tokens): (NodeId, &[u64]), kind: Kind, payload: &[u8]) -> Result {
     match kind {
         Kind::Image | Kind::ImageMore => arrive::image_frame(here, kind, payload),
         Kind::Contents => {
@@ -85,12 +107,27 @@ fn frame(tape: &Tape, here: NodeId, kind: Kind, payload: &[u8]) -> Result {
             let (data, tail) = data_and_tail(payload)?;
             pages(tape, here, data, tail)
         }
-        Kind::PagesEnd => [Class::Memory, Class::Bulk]
-            .into_iter()
-            .try_for_each(|class| pager::frame(here, class, kind, payload)),
-        Kind::Commit => incoming::committed(here, wire::split::<Notice>(payload)?.0, &[]),
+        Kind::PagesEnd => {
+            let (v, _) = wire::split::<Notice>(payload)?;
+            if pager::pager_of(here, v.token.get()).is_none() {
+                // Its own report may have gone to an earlier tape.
+                return link::report_soon(here, Kind::PagesTaken, *v);
+            }
+            [Class::Memory, Class::Bulk]
+                .into_iter()
+                .try_for_each(|class| pager::frame(here, class, kind, payload))
+        }
+        Kind::Commit => {
+            let (v, _) = wire::split::<Notice>(payload)?;
+            for token in tokens.iter().filter(|_| v.round() == LAZILY) {
+                pager::pager_of(here, *token).inspect(|pager| pager.make_lazy());
+            }
+            incoming::committed(here, v, &[])
+        }
         Kind::Working => {
-            tape.drop_buffers();
+            if payload.is_empty() {
+                tape.drop_buffers();
+            }
             Ok(())
         }
         _ => Err(EPROTO),

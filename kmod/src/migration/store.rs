@@ -12,6 +12,7 @@ use crate::base::events::SMALL_BYTES;
 use crate::capture::{Judged, Refusal};
 use crate::link::tape::Tape;
 use crate::proto::migration::{Contents, CHUNK_BYTES};
+use crate::proto::process::Notice;
 use crate::proto::tape::Afterwards;
 use crate::proto::uapi::{ConnectionEnds, Reason, Writer};
 use crate::proto::wire::{self, Kind};
@@ -69,6 +70,13 @@ fn serve(m: &Leaving, tape: &Tape, movers: &Movers, last: Kind) -> Judged<()> {
                 tape.write(Kind::Ready, &[])?;
             }
             (Kind::Working | Kind::Batch, _) => {}
+            (Kind::PagesTaken, payload) => {
+                let (v, _) = wire::split::<Notice>(payload).map_err(Error::from)?;
+                let member = movers.all.iter().find(|one| one.process.pid == v.pid.get());
+                if let Some(source) = member.and_then(|one| one.source.as_ref()) {
+                    source.compare_with(v.token.get());
+                }
+            }
             (Kind::ContentsAsk, payload) => {
                 let (ask, _) = wire::split::<Contents>(payload).map_err(Error::from)?;
                 tape.write(

@@ -58,15 +58,13 @@ pub(super) fn take_over(
         return Err(ECANCELED);
     }
     if is_stored {
-        if !all.iter().all(|one| {
-            one.adopted
-                .pager
-                .as_ref()
-                .is_none_or(|pager| pager.is_whole())
-        }) {
-            return Err(ENOMEM);
+        for one in all.iter_mut() {
+            let eager = one.adopted.pager.take_if(|pager| !pager.is_lazy());
+            if let Some(unfinished) = eager.filter(|pager| !pager.is_whole()) {
+                one.adopted.pager = Some(unfinished);
+                return Err(ENOMEM);
+            }
         }
-        all.iter_mut().for_each(|one| one.adopted.pager = None);
     }
     // Before any later signal: the source forwards those when it knows that the commit was accepted.
     let late = a.take_signals();

@@ -11,6 +11,7 @@
 //!                     -- Ready -->
 //!                     <-- ContentsAsk
 //!                     -- Contents ->
+//!                     <-- PagesTaken names a member and its fork that was written ahead; any number of times
 //!                     <-- Ready --   has noted the open files
 //!   fork, and let go  <- Batch ---->
 //!                     -- PagesEnd ->
@@ -19,8 +20,13 @@
 //!                     -- Ended -->   the attributes of `Cmd::Migrated`
 //! ```
 //!
+//! Memory that is written ahead takes only batches and `PagesEnd`. Without an errno, the module then keeps a fork until the tape ends.
+//! `ENOENT` says that there was none, and `ENOMEM` that it was freed before it was read to its end.
+//!
 //! For an arrival, ssid acts as the source. Each pager sends `PagesAll` before `Ready`, and gets all its pages before the commit.
-//! After those, `Working` postpones the commit.
+//! After those, `Working` postpones the commit; without a payload it also ends the use of the buffers. After a commit with the
+//! round [`LAZILY`], the pages come later, and their pagers outlive the tape. A new tape for them begins with `PagesAll` and `Ready`.
+//!
 //! Either side gives up by closing the stream.
 //!
 //! Streamed pages bypass the socket. It begins with the addresses (`u64`) of [`BUFFERS`] buffers of ssid. A `Batch` has the number of
@@ -29,7 +35,8 @@
 
 use super::wire::{split, Error};
 use crate::formats::{numbered, unaligned};
-use zerocopy::little_endian::U32;
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::FromBytes;
 
 /// How long either side waits for the other, ms. `Working` begins that anew.
 pub const SILENCE_MS: u32 = 600_000;
@@ -43,6 +50,10 @@ pub const BUFFERS: usize = 3;
 pub const BUFFER_PAGES: usize = 512;
 /// A batch gets no further frame when it has so many bytes besides its data.
 pub const FULL_LIST_BYTES: usize = 64 << 10;
+/// In the round of a commit: the processes run before they have their pages.
+pub const LAZILY: u64 = 1;
+/// In [`Sizes::data`]: the rest ends with an [`Omitted`].
+pub const OMITS: usize = 1;
 
 unaligned! {
     /// Those of a frame in a batch.
@@ -51,6 +62,14 @@ unaligned! {
         pub data: U32,
         /// The rest.
         pub tail: U32,
+    }
+
+    /// The pages that the data of a frame leaves out, because ssid has got them from a fork at the same addresses.
+    pub struct Omitted {
+        /// The token of that fork.
+        pub fork: U64,
+        /// A bit for each page with data that the runs describe, the lowest first.
+        pub pages: U32,
     }
 
     /// The start of a frame.
@@ -84,21 +103,42 @@ impl Sizes {
     }
 }
 
-/// Takes the data and the tail of the first frame from what is left of a batch.
+/// A frame in a batch.
+#[derive(Clone, Copy, Debug)]
+pub struct Frame<'a, 'b> {
+    /// Its pages.
+    pub data: &'a [u8],
+    /// What follows them.
+    pub tail: &'b [u8],
+    /// The pages that are missing in `data`.
+    pub omitted: Option<&'b Omitted>,
+}
+
+/// Takes the first frame from what is left of a batch.
 ///
 /// # Errors
 /// [`Error::Length`].
 pub fn take_frame<'a, 'b>(
     buffer: &mut &'a [u8],
     list: &mut &'b [u8],
-) -> Result<(&'a [u8], &'b [u8]), Error> {
+) -> Result<Frame<'a, 'b>, Error> {
     let (sizes, rest) = split::<Sizes>(list)?;
     let (data, tail);
     (data, *buffer) = buffer
-        .split_at_checked(sizes.data.get() as usize)
+        .split_at_checked(sizes.data.get() as usize & !OMITS)
         .ok_or(Error::Length)?;
     (tail, *list) = rest
         .split_at_checked(sizes.tail.get() as usize)
         .ok_or(Error::Length)?;
-    Ok((data, tail))
+    let (tail, omitted) = match sizes.data.get() as usize & OMITS {
+        0 => (tail, None),
+        _ => Omitted::ref_from_suffix(tail)
+            .map(|(tail, omitted)| (tail, Some(omitted)))
+            .map_err(|_| Error::Length)?,
+    };
+    Ok(Frame {
+        data,
+        tail,
+        omitted,
+    })
 }

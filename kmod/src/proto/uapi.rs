@@ -114,7 +114,7 @@ numbered! {
         /// Answers [`Cmd::Held`]: [`Attr::Pid`] runs here, and so do the jobs of [`Attr::Parent`] in the next [`Attr::ForMs`].
         Release = 21,
         /// Read the arrival [`Attr::Token`], which is expected from this node itself, from the [tape](super::tape) [`Attr::Fd`].
-        /// [`Attr::Tokens`]. Or, before that, only expire what NFS has cached for [`Attr::Uids`].
+        /// [`Attr::Tokens`]. Without a token, go on with the pages that an earlier tape has not brought. Or only expire what NFS has cached for [`Attr::Uids`].
         Play = 22,
         /// Give no new task one of the IDs [`Attr::Reserved`]. It may come before [`Cmd::Hello`].
         Reserve = 23,
@@ -124,6 +124,10 @@ numbered! {
         /// Drop the packets of [`Attr::Connections`], and of those named before, for at least [`Attr::ForMs`]. Without a time, let
         /// the packets of these connections pass again. It may come before [`Cmd::Hello`].
         Gate = 25,
+        /// Write the anonymous memory of the running process [`Attr::Pid`] to the [tape](super::tape) [`Attr::Fd`], in frames with
+        /// [`Attr::Token`]. With [`Attr::Fork`], that is the memory of a fork, which then stays. Pages that the process still shares with
+        /// the fork of [`Attr::Tokens`] are omitted.
+        WriteAhead = 26,
         /// Event: the socket of [`Attr::Peer`] and [`Attr::Class`] broke ([`Attr::Errno`]); ssid must connect again.
         LinkDown = 32,
         /// Event: the migration [`Attr::Token`] of [`Attr::Pid`] has ended at the source. [`Attr::Errno`] is 0 with an
@@ -150,7 +154,7 @@ numbered! {
 }
 
 /// Number of commands. They have the numbers from 1 on, without gaps. The kernel passes on no others.
-pub const COMMANDS: u8 = Cmd::Gate as u8;
+pub const COMMANDS: u8 = Cmd::WriteAhead as u8;
 
 /// The most connections for which [`Cmd::Gate`] drops packets.
 pub const MAX_GATED: usize = 32_768;
@@ -310,6 +314,8 @@ pub enum Attr {
     Connections = 137,
     /// Flag: the stored processes may have mounts of their own and `PR_SET_MDWE`, because they return into their unit.
     InUnit = 138,
+    /// No value. In [`Cmd::WriteAhead`]: the process may fork.
+    Fork = 139,
 }
 
 /// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.

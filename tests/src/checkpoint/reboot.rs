@@ -86,8 +86,7 @@ fn node(cluster: &Cluster) -> Result<()> {
 /// Waits until a machine has shut down.
 pub(super) fn off(cluster: &Cluster, node: Node) -> Result<()> {
     eventually(TYPED, || {
-        let machines = String::from_utf8(cluster.command(&["status"]).output()?.stdout)?;
-        Ok((!machines.contains(&format!("{node} off"))).then_some(machines))
+        Ok((!cluster.is_off(node)?).then(|| format!("{node} runs")))
     })
 }
 

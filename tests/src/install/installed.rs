@@ -11,7 +11,7 @@ mod grub;
 mod kexec;
 mod nfs;
 mod rolling;
-pub(crate) mod setup;
+pub mod setup;
 mod site;
 mod story;
 mod tour;

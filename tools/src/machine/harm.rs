@@ -13,6 +13,9 @@ use unum_api::reboot::{BootFate, BootItem};
 use crate::fail::{Fail, printable};
 use crate::progress;
 
+/// Has the last [`unum_api::Transfer`] of the unit that saves the programs.
+pub(super) const PROGRESS: &str = "/run/unum-reboot.progress";
+
 /// The harm that an administrator accepts. The second includes the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Accept {
@@ -39,9 +42,16 @@ impl Harm {
             end_unmovable: Some(may_end),
             spare: Some(std::process::id()),
             asker: is_dry.then(std::process::id),
+            progress: Some(!is_dry),
             ..DrainParameters::default()
         };
-        progress::call(socket, "Drain", &parameters, |reply| self.note(reply))
+        let each = |reply: DrainReply| {
+            if let Some(Ok(text)) = reply.transfer.as_ref().map(serde_json::to_vec) {
+                let _ = std::fs::write(PROGRESS, text);
+            }
+            self.note(reply);
+        };
+        progress::call(socket, "Drain", &parameters, each)
             .map(drop::<DrainReply>)
             .map_err(|e| Fail::call(socket, e))
     }

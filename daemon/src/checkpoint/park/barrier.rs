@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! After a boot, the parked programs are built one after the other, and then begin to run together. So none of them finds that
+//! After a boot, the parked programs are built some at a time, and then begin to run together. So none of them finds that
 //! another has gone, or takes its lock.
 
 use std::collections::{BTreeMap, BTreeSet};

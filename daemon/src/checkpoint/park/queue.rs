@@ -84,6 +84,8 @@ struct Park {
     /// What the disk had for parking at the start, and each user's part of that.
     room: u64,
     first_share: u64,
+    /// What was written ahead of it.
+    ahead_bytes: u64,
     state: Mutex<State>,
 }
 
@@ -210,7 +212,8 @@ impl Park {
             leave::mute(&images.units, &units);
         }
         let users = BTreeSet::from_iter(programs.iter().map(|program| charged(program.uid)));
-        let room = images.store.room_for_parking();
+        let ahead_bytes = if is_dry { 0 } else { images.ahead.bytes() };
+        let room = images.store.room_for_parking() + ahead_bytes;
         let first_share = match is_dry {
             true => room,
             false => (room / users.len().max(1) as u64).max(1),
@@ -239,6 +242,7 @@ impl Park {
             large: Turns::new(1, ALONE_FOR),
             room,
             first_share,
+            ahead_bytes,
             state: Mutex::new(State {
                 due,
                 shares: users.iter().map(|user| (*user, first_share)).collect(),
@@ -265,7 +269,7 @@ impl Park {
     async fn follow<T: 'static>(&self, mut work: JoinSet<T>) -> Vec<T> {
         let moved_bytes = || self.images.store.moved_bytes.load(Relaxed);
         let before = moved_bytes();
-        let total = self.due_bytes();
+        let total = self.due_bytes().saturating_sub(self.ahead_bytes);
         let mut results = Vec::new();
         let (mut told, mut postponed) = (None, Instant::now());
         loop {

@@ -2,7 +2,7 @@
 
 //! Resumes the parked programs after a boot. They begin together, and cron and the logins of users wait for that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use unum_api::failure::Failure;
 
-use super::{ALONE_FOR, RESUME_IN, new_turns};
+use super::{ALONE_FOR, RESUME_IN, at_once, new_turns};
 use crate::base::priority::urgent;
 use crate::base::turns::Turns;
 use crate::base::user::User;
@@ -84,10 +84,12 @@ impl Images {
         self.barrier.expect(due.iter().map(|head| head.id.clone()));
         let (mut work, turns, mut of_users) =
             (JoinSet::new(), Arc::new(new_turns()), BTreeMap::new());
+        let users = BTreeSet::from_iter(due.iter().map(|head| head.uid)).len();
         for head in due {
-            // Each user has one place in the queue of all.
+            // Each user has an equal number of places in the queue of all.
             let own = of_users.entry(head.uid);
-            let own = own.or_insert_with(|| Arc::new(Turns::new(1, ALONE_FOR)));
+            let own =
+                own.or_insert_with(|| Arc::new(Turns::new(at_once().div_ceil(users), ALONE_FOR)));
             let turns = [Arc::clone(own), Arc::clone(&turns)];
             work.spawn(urgent(Arc::clone(self).resume(head, turns)));
         }

@@ -12,10 +12,11 @@ use unum_api::failure::Failure;
 use super::mark_used;
 use super::unused::Unused;
 use crate::checkpoint::connections::open_gate;
-use crate::checkpoint::error::{Result, declined};
+use crate::checkpoint::error::{Error, Result, declined};
 use crate::checkpoint::files::View;
 use crate::checkpoint::pages::new_tape;
 use crate::checkpoint::play::Playing;
+use crate::checkpoint::play::lazy::Mark;
 use crate::checkpoint::reader::Reader;
 use crate::checkpoint::records::Summary;
 use crate::checkpoint::rewrite::Changes;
@@ -23,7 +24,7 @@ use crate::checkpoint::units::Units;
 use crate::checkpoint::{Images, wait};
 use crate::module::failure;
 use crate::sys::Watched;
-use crate::transport::messages::checkpoint::Head;
+use crate::transport::messages::checkpoint::{Head, Purpose};
 
 impl Images {
     /// The records as the module gets them.
@@ -76,21 +77,29 @@ impl Images {
     ) -> Result<(Option<Watched>, Vec<String>)> {
         let (tape, theirs, buffers) = new_tape()?;
         wait(self.here.module.play(
-            image.detail.request.token,
+            Some(image.detail.request.token),
             &summary.tokens,
             has_connections,
             theirs,
         ))
         .map_err(|e| failure(head.pid, e))?;
-        let mut playing = Playing::new(image, &changes.kept, &tape);
-        let place = || {
+        let mut playing = Playing::new(image, &changes.kept, tape, buffers);
+        // That of an edge node is not in the store.
+        let is_once = head.is_once() && self.store.head(&image.claim.id).is_some();
+        let is_parked = is_once && head.purpose() == Purpose::Parked;
+        let may_be_lazy = is_parked && self.here.module.shortens_parks();
+        let lazily = may_be_lazy
+            .then(|| Mark::set(image, &summary.tokens))
+            .flatten();
+        let built = playing.build(records).and_then(|()| {
             self.here
                 .incoming
                 .place_members(image.detail.request.token)?;
-            units.place()
-        };
+            units.place()?;
+            lazily.as_ref().map_or_else(|| playing.fill(), |_| Ok(()))
+        });
         // If the module names no file, a connection may be what it cannot build. So the next attempt does without them.
-        playing.build(records, buffers, place).inspect_err(|e| {
+        built.inspect_err(|e| {
             if matches!(&e.0, Failure::Refused(r) if r.reason == Reason::TargetRefused) {
                 open_gate(&self.store, &image.claim.id);
             }
@@ -107,8 +116,6 @@ impl Images {
             })?;
         // It may end at once. But until the commit, the module may look for it on the node that ran it last.
         let early = Watched::open(head.pid).ok();
-        // That of an edge node is not in the store.
-        let is_once = head.is_once() && self.store.head(&image.claim.id).is_some();
         let unused = is_once.then(|| Unused::note(head));
         if is_once {
             image.claim.amend(mark_used)?;
@@ -117,9 +124,13 @@ impl Images {
         drop(unused);
         image.may_run.set(true);
         let committed = playing.commit();
+        let may_run = |e: &Error| matches!(e.0, Failure::Unavailable(_));
+        if let Some(mark) = lazily.filter(|_| committed.as_ref().err().is_none_or(may_run)) {
+            playing.fill_lazily(self, mark);
+        }
         open_gate(&self.store, &image.claim.id);
         committed.inspect_err(|e| {
-            image.may_run.set(matches!(e.0, Failure::Unavailable(_)));
+            image.may_run.set(may_run(e));
             if is_once && !image.may_run.get() {
                 drop(image.claim.publish(head.clone()));
             }

@@ -91,6 +91,11 @@ fn memory_in_use() -> u64 {
     anonymous + shared + swap.saturating_sub(free_swap)
 }
 
+/// The shared memory of the whole machine, with the files on a tmpfs.
+pub fn shared_memory_in_use() -> u64 {
+    number(&read("/proc/meminfo"), "Shmem:").unwrap_or(0) << 10
+}
+
 fn device_of(path: &Path) -> Option<u64> {
     path.ancestors()
         .find_map(|path| Some(path.metadata().ok()?.dev()))

@@ -6,7 +6,7 @@ use crate::link::Payload;
 use crate::proto::pages::{PageKind, MAX_PAGES};
 use crate::proto::runs::{Run, Runs, MAX_RUNS, MAX_SHARERS};
 use crate::proto::wire::Kind;
-use crate::sys::mm::PAGE;
+use crate::sys::mm::{append_page, PAGE};
 use crate::sys::prelude::*;
 use core::ops::Range;
 use kernel::sync::{Arc, UniqueArc};
@@ -67,6 +67,9 @@ pub(super) struct Frame {
     huge: u64,
     /// For how many more pages it has room.
     room: usize,
+    /// The bit of the next page, and those of the pages that `data` leaves out.
+    bit: u32,
+    pub(super) omitted: u32,
 }
 
 impl Frame {
@@ -85,6 +88,8 @@ impl Frame {
             contents: Contents::default(),
             huge,
             room,
+            bit: 1,
+            omitted: 0,
         })
     }
 
@@ -103,6 +108,15 @@ impl Frame {
         self.contents.runs.is_empty()
     }
 
+    /// Adds the data of the next page, unless the reader has that from a [`Baseline`](super::Baseline).
+    pub(super) fn put(&mut self, page: &[u8], is_unchanged: bool) -> Result {
+        if !is_unchanged {
+            return append_page(&mut self.data, page);
+        }
+        self.omitted |= self.bit;
+        Ok(())
+    }
+
     /// Describes the last page of data, or a hole. Returns its end.
     pub(super) fn add(
         &mut self,
@@ -113,6 +127,7 @@ impl Frame {
     ) -> Result<u64> {
         if kind == PageKind::Data {
             self.room = self.room.saturating_sub(1);
+            self.bit = self.bit.wrapping_shl(1);
         }
         let run = Run {
             start: range.start.into(),

@@ -11,7 +11,7 @@ use crate::proto::pages::{PageKind, MAX_PAGES};
 use crate::proto::runs::HUGE_BYTES;
 use crate::proto::wire::Class;
 use crate::sys::mm::entry::Size;
-use crate::sys::mm::{append_page, is_zero, DataPage, PAGE, PAGE64};
+use crate::sys::mm::{is_zero, DataPage, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::work;
 use core::ops::Range;
@@ -25,7 +25,7 @@ const SCAN_BYTES: u64 = HUGE_BYTES / 8;
 pub(super) fn add_part(
     frame: &mut Frame,
     part: Range<u64>,
-    page: &DataPage,
+    (page, is_unchanged): (&DataPage, bool),
     sharers: &[U64],
 ) -> Result<u64> {
     let mut at = part.start;
@@ -38,7 +38,7 @@ pub(super) fn add_part(
             .ok_or(EFAULT)?;
         let kind = match is_zero(data) {
             true => PageKind::Zero,
-            false => append_page(&mut frame.data, data).map(|()| PageKind::Data)?,
+            false => frame.put(data, is_unchanged).map(|()| PageKind::Data)?,
         };
         at = frame.add(at..at + PAGE64, kind, Some(page.node()), sharers)?;
     }
@@ -88,10 +88,11 @@ impl Source {
     ) -> Result<u64> {
         let start = range.start & !(HUGE_BYTES - 1);
         let (end, is_answer) = (start + HUGE_BYTES, class == Class::Memory);
+        let is_unchanged = self.unchanged(start, &[Some(page.clone())], Size::Huge) != 0;
         let send = |turn: &mut Turn, part: Range<u64>, number, most, sharers: &[U64]| {
             link::retry(|| {
                 let mut frame = self.new_frame(turn.buffers(class), class, number, most)?;
-                let at = add_part(&mut frame, part.clone(), page, sharers)?;
+                let at = add_part(&mut frame, part.clone(), (page, is_unchanged), sharers)?;
                 self.send(frame, turn.buffers(class), class, Urgency::Bulk)
                     .map(|_| at)
             })

@@ -4,6 +4,7 @@
 
 use super::read::END;
 use super::Source;
+use crate::base::mailbox::Mailbox;
 use crate::link::Urgency;
 use crate::memory::origin::Origin;
 use crate::proto::pages::MAX_PAGES;
@@ -15,20 +16,20 @@ use crate::sys::task::{self, TaskRef};
 use core::ops::Range;
 
 table! {
-    /// The sources that wait for the memory of a fork, by the thread that makes it.
-    forking: Source
+    /// The places for the memories of forks, by the threads that make them.
+    forking: Mailbox<Memory>
 }
 table! {
-    /// Those that read one, by the PIDs of their processes.
+    /// The sources that write to a tape while their processes run, by the PIDs of these.
     forked: Source
 }
 
 /// The caller has created a task. If that is such a fork, takes its memory and kills it. Does not sleep.
 pub fn born(child: u32) {
-    forking::peek(task::tid().into(), |source| {
-        // The child has a reference, too, so this is never the last one.
+    forking::peek(task::tid().into(), |place| {
+        // The place is empty, so no memory is dropped here.
         if let Some(memory) = TaskRef::find(child).and_then(|t| Memory::of(&t)) {
-            source.fork.populate(Origin::Process(memory));
+            place.set(memory);
         }
         task::kill(child);
     });
@@ -39,9 +40,9 @@ impl Source {
         self.fork.as_ref().unwrap_or(&self.memory)
     }
 
-    /// Whether its process may go on.
-    pub fn reads_fork(&self) -> bool {
-        self.fork.as_ref().is_some()
+    /// Reads the memory of a fork from now on, so that its process may go on.
+    pub fn read_fork(&self, memory: Memory) {
+        self.fork.populate(Origin::Process(memory));
     }
 
     /// Writes the pages of a range that are not written yet.

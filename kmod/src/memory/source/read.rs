@@ -14,7 +14,7 @@ use crate::proto::pages::{PageKind, MAX_PAGES};
 use crate::proto::runs::HUGE_BYTES;
 use crate::proto::wire::Class;
 use crate::sys::mm::entry::Size;
-use crate::sys::mm::{append_page, is_zero, Content, DataPage, PAGE64};
+use crate::sys::mm::{is_zero, Content, DataPage, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task;
 use core::ops::Range;
@@ -161,12 +161,11 @@ impl Source {
             false => KVVec::new(),
         };
         let (mut addr, mut tokens) = (start, KVVec::new());
+        let unchanged = self.unchanged(start, pages, size);
         while let Some(page) = pages.get(((addr - start) / PAGE64) as usize) {
+            let has_it = |bits: u32| bits >> ((addr - start) / PAGE64) & 1 != 0;
             tokens.clear();
-            for (token, _) in sharers
-                .iter()
-                .filter(|s| s.1 >> ((addr - start) / PAGE64) & 1 != 0)
-            {
+            for (token, _) in sharers.iter().filter(|s| has_it(s.1)) {
                 tokens.push(*token, GFP_KERNEL)?;
             }
             if frame.room(tokens.len()) == 0 {
@@ -180,7 +179,7 @@ impl Source {
                     frame.add(addr..addr + PAGE64, PageKind::Zero, None, &[])?
                 }
                 Some(page) => {
-                    append_page(&mut frame.data, page.bytes())?;
+                    frame.put(page.bytes(), has_it(unchanged))?;
                     frame.add(
                         addr..addr + PAGE64,
                         PageKind::Data,
@@ -257,6 +256,7 @@ impl Source {
         urgency: Urgency,
     ) -> Result<Contents> {
         let (bytes, is_empty) = (frame.data.len() as u64, frame.is_empty());
+        let omitted = self.baseline.as_ref().and_then(|b| b.omitted(&frame));
         let (kind, payload, contents) = frame.finish(self.token)?;
         buffers.keep(&payload);
         if class == Class::Memory {
@@ -265,7 +265,10 @@ impl Source {
             self.state.lock().pushed_bytes += bytes;
             stat::add(Counter::PagesPushed, (bytes / PAGE64) as i64);
         }
-        if !is_empty {
+        if let Some(omitted) = omitted {
+            let parts = payload.split_at_checked(bytes as usize).ok_or(EINVAL)?;
+            self.sink.write_without(parts, &omitted)?;
+        } else if !is_empty {
             self.sink.write(class, kind, payload, urgency)?;
         }
         Ok(contents)
@@ -329,7 +332,7 @@ impl Source {
         let (end, is_final) = match self.look(&mut frame, addr..addr + PAGE64, None)? {
             Looked::Upto(end) => (end, true),
             Looked::Huge(page) if self.is_worth_splitting(&asked, &page) => (
-                add_part(&mut frame, addr..addr + PAGE64, &page, &[])?,
+                add_part(&mut frame, addr..addr + PAGE64, (&page, false), &[])?,
                 false,
             ),
             Looked::Huge(_) => return Err(EAGAIN),

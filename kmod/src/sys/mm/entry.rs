@@ -77,7 +77,7 @@ impl MmapGuard<'_> {
         area.filter(|area| !area.has(VM_SPECIAL) && !is_hugetlb(area.flags()))
     }
 
-    /// Finds the anonymous pages that are in RAM from `addr` on, within one page table. Their process must not run.
+    /// Finds the anonymous pages that are in RAM from `addr` on, within one page table. They change if their process runs.
     pub fn resident(&self, addr: u64, pages: &mut [Option<DataPage>]) -> Size {
         pages.fill(None);
         let Some(area) = self.ordinary(addr).filter(|_| !pages.is_empty()) else {
@@ -102,6 +102,36 @@ impl MmapGuard<'_> {
                     Size::Small(count)
                 }
                 Entry::Empty(_) | Entry::Other => Size::Small(count),
+            })
+        }
+    }
+
+    /// A bit for each of these pages that is mapped at its place from `addr` on, within one page table. They have this `size`.
+    pub fn maps(&self, addr: u64, pages: &[Option<DataPage>], size: Size) -> u32 {
+        let Some(area) = self.ordinary(addr) else {
+            return 0;
+        };
+        let in_table = (addr % HUGE_BYTES / PAGE64) as usize..(HUGE_BYTES / PAGE64) as usize;
+        let places = pages.iter().zip(in_table).take(area.pages_from(addr));
+        // SAFETY: The memory is locked, and the entries are in one table and one mapping.
+        unsafe {
+            with_entry(area, addr, |entry| {
+                let mut bits = 0;
+                for (k, (page, index)) in (0..u32::BITS).zip(places) {
+                    let pfn = match entry {
+                        Entry::Huge(value) => c::pmd_pfn(value).wrapping_add(index),
+                        Entry::Small(first) if size != Size::Huge => {
+                            match first.add(k as usize).read_volatile() {
+                                value if c::pte_present(value) != 0 => c::pte_pfn(value),
+                                _ => continue,
+                            }
+                        }
+                        _ => break,
+                    };
+                    let is_it = |page: &DataPage| page.0.as_ptr() == c::ssi_pfn_page(pfn);
+                    bits |= u32::from(page.as_ref().is_some_and(is_it)).wrapping_shl(k);
+                }
+                bits
             })
         }
     }
@@ -144,6 +174,28 @@ impl MmapGuard<'_> {
 }
 
 impl Memory {
+    /// Unmaps all but its anonymous memory, as far as that is not sealed. Only a kernel thread can do that, to a memory without tasks.
+    pub fn unmap_files(&self) {
+        let next = |from| {
+            let locked = self.lock_read();
+            let area = locked.areas(from).find(|area| !area.ops().is_null())?;
+            Some(area.start()..area.end())
+        };
+        // SAFETY: The caller is a kernel thread that uses no other memory, and this one is referenced.
+        unsafe {
+            let me = c::get_current();
+            if (*me).flags & c::PF_KTHREAD == 0 || !(*me).mm.is_null() {
+                return;
+            }
+            c::kthread_use_mm(self.raw());
+            for range in core::iter::successors(next(0), |last| next(last.end)) {
+                let bytes = range.end.saturating_sub(range.start);
+                c::vm_munmap(range.start as usize, bytes as usize);
+            }
+            c::kthread_unuse_mm(self.raw());
+        }
+    }
+
     /// A number that a fork keeps, and an exec most likely changes; and the bytes of its anonymous pages in RAM.
     pub fn lineage(&self) -> (u64, u64) {
         // SAFETY: It is referenced.

@@ -16,6 +16,7 @@ pub mod hook;
 pub mod insert;
 mod map;
 pub mod missing;
+pub mod oom;
 pub mod pinned;
 mod policy;
 pub mod segment;

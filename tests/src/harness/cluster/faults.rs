@@ -40,6 +40,12 @@ impl Cluster {
         Ok(())
     }
 
+    /// Whether the VM of a node has ended. It does when the node would go through its firmware.
+    pub fn is_off(&self, node: Node) -> Result<bool> {
+        let machines = String::from_utf8(self.command(&["status"]).output()?.stdout)?;
+        Ok(machines.contains(&format!("{node} off")))
+    }
+
     /// Boots a node that was killed.
     pub fn start(&self, node: Node) -> Result<()> {
         self.start_with(node, &[])

@@ -14,12 +14,12 @@ use crate::harness::{packages, script};
 /// The program changes its memory all the time. At each signal it checks all of it, and writes the kernel's release to a log.
 const START: &str = r#"su - user -c 'setsid -f python3 -c "$0"' 'import hashlib, os, random, signal
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
-pages = [bytearray(os.urandom(4096)) for _ in range(8192)]
+pages = [bytearray(os.urandom(4096)) for _ in range(16384)]
 sums = [hashlib.md5(page).digest() for page in pages]
 print(os.getpid(), flush=True)
 os.closerange(0, 3)
 while True:
-    for k in random.sample(range(8192), 8):
+    for k in random.sample(range(16384), 8):
         assert hashlib.md5(pages[k]).digest() == sums[k]
         pages[k][k % 4096] ^= 255
         sums[k] = hashlib.md5(pages[k]).digest()
@@ -37,11 +37,6 @@ pub(super) fn tests() -> [Test; 1] {
     [Test::new("kernels", kernels).on(Leg::Kexec)]
 }
 
-fn is_off(cluster: &Cluster) -> Result<bool> {
-    let machines = String::from_utf8(cluster.command(&["status"]).output()?.stdout)?;
-    Ok(machines.contains("n1 off"))
-}
-
 /// Reboots into this release. A VM ends when it would go through its firmware.
 fn change(cluster: &Cluster, release: &str, by_kexec: bool) -> Result<()> {
     let before = cluster.sh(N1, BOOT_ID)?;
@@ -51,7 +46,7 @@ fn change(cluster: &Cluster, release: &str, by_kexec: bool) -> Result<()> {
         format!("grub-reboot \"1>$({entry})\"; systemd-run --on-active=1 ssictl reboot {option}");
     script::sh(cluster, N1, &reboot)?;
     eventually(2 * TYPED, || {
-        if is_off(cluster)? {
+        if cluster.is_off(N1)? {
             ensure!(!by_kexec, "it has gone through its firmware");
             return cluster.start(N1).map(|()| None);
         }

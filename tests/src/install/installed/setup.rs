@@ -51,7 +51,7 @@ const SECURE_BOOT: &str = "mount -t tmpfs firmware /sys/firmware && mkdir -p /sy
     printf '\\6\\0\\0\\0\\1' >/sys/firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c";
 
 /// Waits until a machine has booted. No unit may have failed.
-pub(crate) fn booted(cluster: &Cluster, node: Node) -> Result<()> {
+pub fn booted(cluster: &Cluster, node: Node) -> Result<()> {
     let wait = "until systemctl is-system-running --wait | grep -E '^(running|degraded)$'; do sleep 3; done";
     let state = ok(cluster.exec_with(node, &["bash", "-c", wait], b"", BOOT)?)?;
     let failed = cluster.sh(node, "systemctl --failed --plain --no-legend")?;
@@ -142,7 +142,8 @@ pub(super) fn form_cluster(cluster: &Cluster) -> Result<()> {
     whole(cluster, N1, &["n1", "n2", "n3"])
 }
 
-pub(crate) fn install_on_all(cluster: &Cluster) -> Result<()> {
+/// Installs the packages on all machines.
+pub fn install_on_all(cluster: &Cluster) -> Result<()> {
     cluster
         .on_all(&cluster.nodes(), |on| {
             booted(cluster, on)?;
