@@ -248,6 +248,11 @@ impl Ahead {
         (file.nlink() == 1).then_some(file.len())
     }
 
+    fn is_lent(&self) -> bool {
+        let file = self.claim.path(PAGES).metadata();
+        file.is_ok_and(|file| file.nlink() > 1)
+    }
+
     /// Gives the file to an image that has none, unless it is in use. Blocks.
     pub(super) fn lend(&self, image: &Claim) -> Option<MutexGuard<'_, Written>> {
         let written = self.written.try_lock().ok()?;
@@ -280,6 +285,15 @@ impl Registry {
     /// The room that it takes on the disk, and that no image has taken over. Blocks.
     pub(super) fn bytes(&self) -> u64 {
         self.all().iter().filter_map(|one| one.free_bytes()).sum()
+    }
+
+    /// Gives all up. Blocks.
+    pub(super) fn discard(&self) {
+        let all = std::mem::take(&mut *lock(&self.0));
+        for one in all {
+            // A pass that hangs may keep it for longer.
+            let _ = fs::remove_file(one.claim.path(PAGES));
+        }
     }
 
     /// The one that has the most of these trees of a user. They may have changed since. Blocks.

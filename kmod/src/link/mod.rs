@@ -381,13 +381,11 @@ pub fn send_shared(
     payload: Payload,
     urgency: Urgency,
 ) -> Result {
-    if me() == Some(peer) {
+    // This machine may have joined a cluster since a pager has begun with its tape.
+    if me() == Some(peer) || peer == NodeId::ALONE && tape::of_frame(&payload).is_some() {
         return tape::send(kind, &payload);
     }
-    let Ok(peer) = find(peer, ENOTCONN) else {
-        // This machine may have joined a cluster since its pager has begun with a tape.
-        return tape::send(kind, &payload);
-    };
+    let peer = find(peer, ENOTCONN)?;
     if payload.len() > MAX_PAYLOAD_BYTES {
         return Err(EMSGSIZE);
     }

@@ -219,10 +219,12 @@ fn head(kind: Kind, payload: &[u8]) -> Head {
     }
 }
 
-/// Sends a frame of an arrival, which begins with its token.
+/// The tape for a frame of an arrival, which begins with its token.
+pub(super) fn of_frame(payload: &[u8]) -> Option<Arc<Tape>> {
+    playing::get(u64::from_le_bytes(*payload.first_chunk()?))
+}
+
+/// Sends such a frame.
 pub(super) fn send(kind: Kind, payload: &[u8]) -> Result {
-    let tape = payload
-        .first_chunk()
-        .and_then(|token| playing::get(u64::from_le_bytes(*token)));
-    tape.ok_or(ENOTCONN)?.say(kind, payload)
+    of_frame(payload).ok_or(ENOTCONN)?.say(kind, payload)
 }

@@ -14,10 +14,11 @@ use crate::link::tape::Tape;
 use crate::link::{self, Target};
 use crate::memory::origin::{Origin, Range};
 use crate::memory::pager;
-use crate::memory::source::{forked, Baseline, Source};
+use crate::memory::source::{Baseline, Source};
 use crate::proto::process::Notice;
 use crate::proto::tape::Afterwards;
 use crate::proto::wire::{self, Kind};
+use crate::sys::mm::weak::WeakMemory;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
 use crate::sys::sync::work::{self, Queue};
@@ -63,15 +64,9 @@ impl Round {
             Baseline::register(self.token, memory)
         });
         let baseline = baseline.transpose()?;
-        let leader = TaskRef::first_of(self.pid).ok_or(ESRCH)?;
-        let memory = fork.or_else(|| Memory::of(&leader)).ok_or(ESRCH)?;
         let reading = Fork {
-            source: self.source(memory, leader.uid())?,
+            source: self.source(fork)?,
         };
-        drop(leader);
-        if baseline.is_none() {
-            forked::insert(self.pid.into(), reading.source.clone())?;
-        }
         self.last.inspect(|last| reading.source.compare_with(*last));
         reading.source.pour_all()?;
         reading.source.cancel();
@@ -92,9 +87,11 @@ impl Round {
         Ok(())
     }
 
-    /// The source of all anonymous mappings.
+    /// The source of all anonymous mappings of the fork, or else of the process.
     #[inline(never)]
-    fn source(&self, memory: Memory, user: u32) -> Result<Arc<Source>> {
+    fn source(&self, fork: Option<Memory>) -> Result<Arc<Source>> {
+        let (leader, has_fork) = (TaskRef::first_of(self.pid).ok_or(ESRCH)?, fork.is_some());
+        let memory = fork.or_else(|| Memory::of(&leader)).ok_or(ESRCH)?;
         let mut ranges = KVVec::new();
         let (mappings, paths) = memory.vmas()?;
         for v in mappings
@@ -113,12 +110,16 @@ impl Round {
                 )?;
             }
         }
+        let origin = match has_fork {
+            true => Origin::Process(memory),
+            false => Origin::Running(WeakMemory::of(&memory)),
+        };
         Source::new(
             self.token,
             (self.token, self.pid),
-            (self.pid, user),
+            (self.pid, leader.uid()),
             KBox::new(self.tape.clone(), GFP_KERNEL)?,
-            (Origin::Process(memory), None),
+            (origin, None),
             ranges,
             Timing::new()?,
         )

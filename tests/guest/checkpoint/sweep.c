@@ -3,6 +3,7 @@
 // sweep MIB [WORD...]: has MIB of random memory, and ten times a second checks and changes every hundredth page.
 //
 //   small      has no huge pages
+//   stack      has that memory on its stack
 //   filtered   has a seccomp filter
 //   workers    forks three children, which keep the memory as it was
 //   churn      also discards and protects pages, has the kernel write to them, and forks
@@ -12,6 +13,7 @@
 //   SIGHUP     changes all pages but for the first 32nd, and says "rewritten"
 
 #include "guest.h"
+#include <alloca.h>
 #include <linux/filter.h>
 #include <linux/seccomp.h>
 #include <signal.h>
@@ -128,8 +130,10 @@ int main(int argc, char **argv)
 	must(!sigaddset(&set, SIGUSR1) && !sigaddset(&set, SIGUSR2) && !sigaddset(&set, SIGHUP) && !sigprocmask(SIG_BLOCK, &set, NULL));
 	pages = ((size_t)atoi(argv[1]) << 20) / PAGE;
 	memory = mmap(NULL, pages * PAGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+	if (has(argv, "stack"))
+		memory = (void *)((uintptr_t)alloca((pages + 1) * PAGE) / PAGE * PAGE + PAGE);
 	must(memory != MAP_FAILED && (versions = calloc(pages, 8)));
-	must(madvise(memory, pages * PAGE, has(argv, "small") ? MADV_NOHUGEPAGE : MADV_HUGEPAGE) == 0);
+	must(has(argv, "stack") || madvise(memory, pages * PAGE, has(argv, "small") ? MADV_NOHUGEPAGE : MADV_HUGEPAGE) == 0);
 	for (size_t page = 0; page < pages; page++)
 		change(page, &sum);
 	if (has(argv, "filtered"))

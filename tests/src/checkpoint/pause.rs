@@ -21,13 +21,19 @@ pub(super) fn tests() -> Vec<Test> {
         of("watched", "full_memory 168 running"),
         of("full", "full_memory 168 stopped"),
         of("limited", "full_memory 96 stopped 166M"),
+        of("stack", "full_memory 96 stopped 166M stack"),
+        of("ended", "ended_meanwhile"),
+        of("latecomer", "room_for_latecomer"),
+        of("reserved", "room_for_one"),
         of("recent", "recent_first"),
         of("again", "parked_again"),
         of("damaged", "damaged_page"),
         Test::new("pause-daemon", daemon),
         Test::new("pause-boot", with_boot),
     ];
-    all.map(|test| test.on(Leg::Single)).into()
+    let mut all = Vec::from(all.map(|test| test.on(Leg::Single)));
+    all.push(Test::new("pause-init", init).on(Leg::Founder));
+    all
 }
 
 fn sh(cluster: &Cluster, steps: &str) -> Result<()> {
@@ -45,6 +51,15 @@ fn daemon(cluster: &Cluster) -> Result<()> {
     sh(cluster, "kill -USR1 $(pid one)")?;
     cluster.start_daemon(N1)?;
     sh(cluster, "soon has_said one checked; end_all")
+}
+
+/// The machine founds a cluster while a program lacks pages.
+fn init(cluster: &Cluster) -> Result<()> {
+    let steps = "resume_slowly; ssictl cluster init --addr 10.77.0.1; (($(mib_of one) < 90))";
+    sh(cluster, steps)?;
+    cluster.stop_daemon(N1)?;
+    cluster.start_daemon(N1)?;
+    sh(cluster, "is_right one; ssictl checkpoint rm $(pid one)")
 }
 
 fn with_boot(cluster: &Cluster) -> Result<()> {

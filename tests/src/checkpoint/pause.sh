@@ -8,7 +8,7 @@ IMAGES=/var/lib/ssid/images
 
 # sweep NAME ARGUMENT... - starts sweep.c.
 sweep() {
-    start "$1" "exec /tests/static/sweep ${*:2}"
+    start "$1" "ulimit -s 262144; exec /tests/static/sweep ${*:2}"
     soon says "$1" READY
 }
 
@@ -32,7 +32,7 @@ mib_of() { awk '/^RssAnon/ { print int($2 / 1024) }' "/proc/$(pid "$1")/status";
 has_mib() { (($(mib_of "$1") >= $2)); }
 moved_mib() { awk '/^(read|write)_bytes/ { sum += $2 } END { print int(sum / 1048576) }' "/proc/$(pgrep -xo ssid)/io"; }
 
-# limit_disk BYTES - per second, for this run of ssid.
+# limit_disk BYTES - that this run of ssid reads in a second. Further limits may follow, as in io.max.
 limit_disk() {
     echo +io >$CGROUPS/cgroup.subtree_control
     mkdir -p $CGROUPS/slow
@@ -92,15 +92,71 @@ shared_once() {
     is_right family
 }
 
-# full_memory MIB running|stopped [LIMIT] - a program rewrites its memory while its fork is kept, and the machine or its cgroup has
+# limited BYTES COMMAND...
+limited() {
+    echo +memory >$CGROUPS/cgroup.subtree_control
+    mkdir -p $CGROUPS/tight
+    echo "$1" >$CGROUPS/tight/memory.max
+    (echo $BASHPID >$CGROUPS/tight/cgroup.procs && "${@:2}")
+}
+
+is_being_written() { test -n "$(find $IMAGES -name pages -size +2M)"; }
+
+# A job that is read without a fork ends, and the next one needs its memory.
+ended_meanwhile() {
+    limited 130M sweep one 90 small
+    limit_disk "max wbps=$((3 << 20))"
+    ssictl drain --park &
+    soon is_being_written
+    kill -KILL "$(pid one)"
+    sleep 1
+    (($(<$CGROUPS/tight/memory.current) < 20 << 20))
+    limit_disk 'max wbps=max'
+    wait $!
+}
+
+# The disk has room for two programs, but not beside the outdated pages of the first. The second starts while those are written.
+room_for_latecomer() {
+    fallocate -l $(($(stat -fc '%f * %S' $IMAGES/..) - (210 << 20))) /var/lib/ssid/filler
+    trap 'rm /var/lib/ssid/filler' EXIT
+    sweep one 64 small
+    limit_disk "max wbps=$((4 << 20))"
+    park &
+    soon is_being_written
+    asks one HUP rewritten
+    sweep two 80 small
+    limit_disk 'max wbps=max'
+    wait $!
+    grep -q 'makes room for the park' /var/log/ssid.log
+    ssictl resume --parked
+    is_right one
+    is_right two
+}
+
+# The memory that a program has yet to read is not given to the next one.
+room_for_one() {
+    sweep one 100 small
+    sweep two 100 small
+    park
+    mkdir /run/hog
+    mount -t tmpfs -o size=1G hog /run/hog
+    fallocate -l $(($(awk '/MemAvailable/ { print $2 }' /proc/meminfo) - (150 << 10)))K /run/hog/file
+    limit_disk $((2 << 20))
+    ssictl resume "$(pid one)"
+    refused 'no room' ssictl resume "$(pid two)"
+    umount /run/hog
+    limit_disk max
+    ssictl resume "$(pid two)"
+    is_right one
+    is_right two
+}
+
+# full_memory MIB running|stopped [LIMIT [WORD]] - a program rewrites its memory while its fork is kept, and the machine or its cgroup has
 # no room for both. A stopped ssid cannot notice that.
 full_memory() {
     local kills
     kills=$(grep oom_kill /proc/vmstat)
-    echo +memory >$CGROUPS/cgroup.subtree_control
-    mkdir -p $CGROUPS/tight
-    echo "${3:-max}" >$CGROUPS/tight/memory.max
-    (echo $BASHPID >$CGROUPS/tight/cgroup.procs && sweep big "$1" small)
+    limited "${3:-max}" sweep big "$1" "${4:-small}"
     begin_park
     grep -q out_of_memory /sys/kernel/tracing/enabled_functions
     if [ "$2" = stopped ]; then pkill -STOP -xo ssid; fi

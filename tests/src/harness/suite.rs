@@ -71,6 +71,8 @@ pub enum Leg {
     Emulated,
     /// One machine that is in no cluster.
     Single,
+    /// The same, until its test makes it a cluster.
+    Founder,
     /// One machine as Debian installs it.
     Server,
     /// Two such machines, of which the second gets no Unum.
@@ -123,6 +125,7 @@ impl Leg {
             Leg::Kexec => "kexec",
             Leg::Emulated => "emulated",
             Leg::Single => "single",
+            Leg::Founder => "founder",
             Leg::Server => "server",
             Leg::Pair => "pair",
             Leg::Trio => "trio",
@@ -158,7 +161,7 @@ impl Leg {
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Kexec => (1, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
-            Leg::Single => (1, &["--template", "--no-form"]),
+            Leg::Single | Leg::Founder => (1, &["--template", "--no-form"]),
             Leg::Server => (1, &["--stock", "--mem", "2048"]),
             Leg::Pair => (2, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),

@@ -73,7 +73,7 @@ impl Ahead {
         let forks = may_fork && room_of(pid) > 2 * spare_bytes;
         let written = &mut *lock(&self.written);
         for spare_bytes in forks.then_some(spare_bytes).into_iter().chain([0]) {
-            let is_lent = !written.hashes.is_empty() && self.free_bytes().is_none();
+            let is_lent = self.is_lent();
             let lacks_memory = room_of(std::process::id()) < bytes / TABLES + SPARE.1.start();
             if bounds.are_reached() || is_lent || lacks_memory {
                 return;

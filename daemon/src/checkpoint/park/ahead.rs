@@ -119,7 +119,7 @@ impl Progress<'_> {
 }
 
 impl Images {
-    /// Waits until the programs of the last resume have all their pages. Then, unless the park `has_deadline`, writes the memory
+    /// Unless the park `has_deadline`, waits until the programs of the last resume have all their pages, and then writes the memory
     /// of these programs ahead.
     pub(crate) async fn write_ahead(
         self: &Arc<Self>,
@@ -139,16 +139,16 @@ impl Images {
         let mut written = WrittenAhead {
             images: Arc::clone(self),
             watch: None,
-            has_taken_time: self.await_fills(&mut progress).await,
+            has_taken_time: false,
         };
-        if has_deadline || !self.here.module.shortens_parks() {
+        let is_hurried =
+            has_deadline || was_shutting_down && !blocking(reboots).await.unwrap_or(false);
+        if is_hurried || !self.here.module.shortens_parks() {
             return written;
         }
+        written.has_taken_time = self.await_fills(&mut progress).await;
         let (this, roster, programs) = (Arc::clone(self), Arc::clone(roster), programs.to_vec());
-        let plan = move || {
-            let plan = this.plan_ahead(&roster, programs);
-            plan.filter(|_| !was_shutting_down || reboots())
-        };
+        let plan = move || this.plan_ahead(&roster, programs);
         let Ok(Some((all, bounds))) = blocking(inherited(plan)).await else {
             return written;
         };
@@ -188,6 +188,21 @@ impl Images {
         all_bytes != 0
     }
 
+    /// What the disk would have left if a park wrote all of these programs, as it does if all their pages change again. Blocks.
+    fn spare_room(&self, programs: &[Program]) -> Option<u64> {
+        let needed: u64 = programs.iter().map(|one| Size::of(one.pid).own_bytes).sum();
+        let room = self.store.room_for_parking();
+        room.checked_sub(needed + shared_memory_in_use())
+    }
+
+    /// Gives up what was written ahead if the programs have grown so much since that they may need its room. Blocks.
+    pub(super) fn keep_room_for(&self, programs: &[Program]) {
+        if !self.ahead.all().is_empty() && self.spare_room(programs).is_none() {
+            tracing::info!("what was written ahead makes room for the park");
+            self.ahead.discard();
+        }
+    }
+
     /// Groups the large processes as a park would. Returns nothing if there are none, or if the disk has no room to spare. Blocks.
     fn plan_ahead(
         &self,
@@ -207,12 +222,7 @@ impl Images {
         let mut large = BTreeMap::from_iter(
             ranked.map(|(rank, (bytes, pid))| (pid, (bytes, may_fork(rank, bytes)))),
         );
-        // All that is written ahead may change again.
-        let needed: u64 = programs.iter().map(|one| Size::of(one.pid).own_bytes).sum();
-        let spare = self
-            .store
-            .room_for_parking()
-            .checked_sub(needed + shared_memory_in_use())?;
+        let spare = self.spare_room(&programs)?;
         programs.extend(roster.wrappers_of(&programs));
         let (mut of_users, tables, mut all) =
             (BTreeMap::<_, Vec<_>>::new(), Tables::read(), Vec::new());

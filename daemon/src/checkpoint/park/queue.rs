@@ -23,7 +23,7 @@ use unum_api::subordinate::charged;
 
 use super::roster::Roster;
 use super::temporary::Files;
-use super::{ALONE_FOR, REPORT_EVERY, new_turns};
+use super::{ALONE_FOR, REPORT_EVERY, at_once, new_turns};
 use crate::base::clock::now_ms;
 use crate::base::priority::like_caller;
 use crate::base::turns::{Turn, Turns};
@@ -200,6 +200,9 @@ impl Park {
         is_dry: bool,
         to: ToCaller,
     ) -> Self {
+        if !is_dry {
+            images.keep_room_for(&programs);
+        }
         let mut wrappers = BTreeSet::new();
         if caller.is_admin {
             images.held.release();
@@ -405,7 +408,16 @@ impl Park {
         let mut work = JoinSet::new();
         for convoy in all {
             work.spawn(like_caller(Arc::clone(self).convoy(convoy, files.clone())));
-            drop(timeout(ALONE_FOR, work.join_next()).await);
+            // If room is short, two could fail of which one fits.
+            let users = lock(&self.state).shares.len().max(1);
+            let places = if self.spare_bytes() == 0 {
+                at_once() / users
+            } else {
+                1
+            };
+            if work.len() >= places {
+                drop(timeout(ALONE_FOR, work.join_next()).await);
+            }
         }
         work.join_all().await;
     }

@@ -24,6 +24,7 @@ use crate::checkpoint::reader::{Opened, Reader};
 use crate::checkpoint::records::list;
 use crate::checkpoint::store::{FILLING, is_filling};
 use crate::checkpoint::{Images, lock, wait};
+use crate::migration::plan::capacity::Unread;
 use crate::module::failure;
 use crate::transport::messages::checkpoint::Head;
 
@@ -85,6 +86,7 @@ impl Queue {
 pub(in crate::checkpoint) struct Mark {
     id: String,
     tokens: Vec<u64>,
+    _reserved: Option<Unread>,
 }
 
 impl Mark {
@@ -93,6 +95,7 @@ impl Mark {
         let this = (image.frames.bytes >= LEAST_BYTES).then(|| Self {
             id: image.claim.id.clone(),
             tokens: [members, &[image.detail.request.token]].concat(),
+            _reserved: Some(Unread::new(image.detail.request.pid)),
         })?;
         fs::create_dir_all(FILLING).ok()?;
         fs::write(this.path(), this.tokens.as_bytes()).ok()?;
@@ -130,7 +133,14 @@ impl Images {
         for id in filling() {
             if let Ok(bytes) = fs::read(Path::new(FILLING).join(&id)) {
                 let tokens = list(&bytes).collect();
-                self.spawn_fill(Mark { id, tokens }, None);
+                self.spawn_fill(
+                    Mark {
+                        id,
+                        tokens,
+                        _reserved: None,
+                    },
+                    None,
+                );
             }
         }
     }

@@ -104,7 +104,9 @@ impl Images {
                 open_gate(&self.store, &image.claim.id);
             }
         })?;
-        wait(self.here.incoming.note_built(head.pid));
+        if lazily.is_none() {
+            wait(self.here.incoming.note_built(head.pid));
+        }
         let notes = match units.needs_start() {
             true => self.start_units(units, || playing.postpone())?,
             false => Vec::new(),

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
@@ -43,6 +44,31 @@ pub fn no_room(node: NodeId, bytes: u64, room: u64, limit: Option<&str>) -> Fail
     let text =
         format!("{node} has no room for its {needed} MiB of memory: {room} MiB are left{limit}");
     Failure::declined(NO_ROOM, text)
+}
+
+/// The roots of all [`Unread`] trees.
+static UNREAD: std::sync::Mutex<Vec<u32>> = std::sync::Mutex::new(Vec::new());
+
+fn unread() -> MutexGuard<'static, Vec<u32>> {
+    UNREAD.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A tree whose pages come from an image while it runs. Its room stays reserved for as long as this exists.
+#[derive(Debug)]
+pub struct Unread(u32);
+
+impl Unread {
+    /// For the tree below `pid`.
+    pub fn new(pid: u32) -> Self {
+        unread().push(pid);
+        Self(pid)
+    }
+}
+
+impl Drop for Unread {
+    fn drop(&mut self) {
+        unread().retain(|pid| *pid != self.0);
+    }
 }
 
 /// The room that a process tree asks for.
@@ -86,6 +112,7 @@ impl Claim {
         let tree = proc::family(self.pid);
         let mut records = records.iter().filter(|r| tree.contains(&r.pid.get()));
         let is_filling = match own.allocates(self.pid) {
+            _ if unread().contains(&self.pid) => true,
             true => {
                 self.since.elapsed().as_secs() <= self.bytes / SLOWEST
                     && proc::is_alive(self.pid)

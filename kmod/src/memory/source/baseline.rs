@@ -14,8 +14,12 @@ use crate::sys::mm::weak::WeakMemory;
 use crate::sys::mm::{DataPage, Memory};
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
+use crate::sys::sync::work;
 use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use kernel::sync::Arc;
+
+/// How often the lock of a memory is tried before its pages are given up on. Each pause is a millisecond.
+const LOCK_TRIES: u32 = 100;
 
 table! {
     /// Baselines by their tokens.
@@ -70,10 +74,12 @@ impl Spare for Baseline {
     fn free() {
         for (_, one) in baselines::all().filter(|(_, one)| !one.is_freed.swap(true, SeqCst)) {
             one.memory.with(|memory| {
-                if let Some(locked) = memory.try_lock_read() {
-                    locked
-                        .areas(0)
-                        .for_each(|area| locked.discard(area.start()..area.end()));
+                // Only the kernel's own threads lock it for writing, and briefly. But the caller may be one of them.
+                for _ in 0..LOCK_TRIES {
+                    if let Some(locked) = memory.try_lock_read() {
+                        return locked.discard_all();
+                    }
+                    work::sleep(1);
                 }
             });
         }

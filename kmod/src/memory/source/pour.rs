@@ -20,7 +20,7 @@ table! {
     forking: Mailbox<Memory>
 }
 table! {
-    /// The sources that write to a tape while their processes run, by the PIDs of these.
+    /// The sources that read one for a checkpoint, by the PIDs of their processes.
     forked: Source
 }
 

@@ -155,6 +155,15 @@ impl MmapGuard<'_> {
         at
     }
 
+    /// Frees the pages of all anonymous mappings.
+    pub fn discard_all(&self) {
+        for area in self.areas(0).filter(|area| area.ops().is_null()) {
+            let bytes = area.end().saturating_sub(area.start());
+            // SAFETY: The memory is locked, and that is the range of this mapping.
+            unsafe { c::zap_vma_range(area.raw(), area.start() as usize, bytes as usize) };
+        }
+    }
+
     /// Frees the pages of a range in one anonymous mapping, unless that has the arguments or the environment of the program.
     pub fn discard(&self, range: Range<u64>) {
         let area = self.ordinary(range.start);
