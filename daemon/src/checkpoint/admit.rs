@@ -2,16 +2,20 @@
 
 //! An old image must not bring back old rights, so each restart admits its user anew. Blocks.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
 use super::error::{Result, declined, unavailable};
 use super::format::Detail;
-use super::{Images, wait};
+use super::{Images, lock, wait};
 use crate::base::accounts::{self, Kind, Owner};
 use crate::base::command;
+use crate::base::priority::is_urgent;
 use crate::base::standing::closures;
 use crate::placement::admission::admit_arrival;
 use crate::process::programs::is_person;
@@ -65,6 +69,21 @@ impl Images {
     }
 }
 
+/// What id(1) prints. The programs that resume together after a boot share an answer.
+fn groups_of(name: &str) -> std::io::Result<Vec<u8>> {
+    const SHARED_FOR: Duration = Duration::from_secs(10);
+    static RECENT: Mutex<BTreeMap<String, (Instant, Vec<u8>)>> = Mutex::new(BTreeMap::new());
+    lock(&RECENT).retain(|_, (at, _)| at.elapsed() < SHARED_FOR);
+    if let Some((_, listed)) = lock(&RECENT).get(name).filter(|_| is_urgent()) {
+        return Ok(listed.clone());
+    }
+    let listed = command::output(["20", "id", "-G", "--", name])?;
+    if is_urgent() && !listed.is_empty() {
+        lock(&RECENT).insert(name.to_owned(), (Instant::now(), listed.clone()));
+    }
+    Ok(listed)
+}
+
 /// Checks the account of an image. Returns the groups that its user no longer has.
 pub(super) fn admit(head: &Head, detail: &Detail, bounds: Option<&Bounds>) -> Result<Vec<u32>> {
     let (uid, owner) = (
@@ -92,10 +111,7 @@ pub(super) fn admit(head: &Head, detail: &Detail, bounds: Option<&Bounds>) -> Re
     if uid == 0 || !names.contains_key(&uid) && bounds.is_none() {
         return Ok(Vec::new());
     }
-    let listed = names
-        .get(&uid)
-        .map(|name| command::output(["20", "id", "-G", "--", name]))
-        .transpose()?;
+    let listed = names.get(&uid).map(|name| groups_of(name)).transpose()?;
     if listed.as_ref().is_some_and(Vec::is_empty) {
         return Err(unavailable(format!(
             "the groups of user {uid} cannot be looked up"

@@ -265,6 +265,22 @@ impl Claim {
         Ok(make_directory(&self.path(""))?)
     }
 
+    /// Whether this image or another one of its user has the file with this SHA-256.
+    pub(super) fn has_right_to(&self, name: &str) -> bool {
+        let state = lock(&self.store.state);
+        let uid = state.claimed.get(&self.id).map(|claim| claim.0);
+        let has_it = |head: &Arc<Head>| {
+            Some(head.uid) == uid
+                && head
+                    .kept
+                    .binary_search_by(|kept| kept.as_str().cmp(name))
+                    .is_ok()
+        };
+        let is_known = state.heads.values().any(has_it);
+        drop(state);
+        is_known || self.path(name).exists()
+    }
+
     /// Adds the file with this SHA-256, from `contents` unless the store has it. Returns false if those differ.
     pub(super) fn keep(&self, name: &str, contents: impl Read) -> Result<bool> {
         let (own, common) = (

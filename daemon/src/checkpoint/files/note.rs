@@ -88,7 +88,7 @@ pub(in crate::checkpoint) fn keep_mapped(
         let name = hex(&file.sha256);
         if !name.is_empty() && file.size <= MAX_BYTES {
             // The store may have a file with this hash from another user. Only its contents give a right to that.
-            if !claim.path(&name).exists() && sha256(contents.first(file.size), |_| Ok(()))? != name
+            if !claim.has_right_to(&name) && sha256(contents.first(file.size), |_| Ok(()))? != name
             {
                 continue;
             }
