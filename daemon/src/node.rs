@@ -260,13 +260,14 @@ async fn serve(
     Ok(())
 }
 
-/// Starts the measurement with eBPF, if the kernel permits it.
+/// Starts the measurement with eBPF, when it is wanted and if the kernel permits it.
 async fn measure() {
     if let Err(f) = features::require(Feature::Ebpf) {
         tracing::info!("measuring load without eBPF: {f}");
         return;
     }
     tokio::time::sleep(MEASURE_AFTER).await;
+    probes::wanted().await;
     match tokio::task::spawn_blocking(probes::start).await {
         Ok(Ok(())) => tracing::info!("measuring load with eBPF"),
         Ok(Err(e)) => tracing::warn!("measuring load without eBPF: {}", in_full(&e)),

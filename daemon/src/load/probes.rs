@@ -72,6 +72,18 @@ pub struct Probes {
 
 static PROBES: OnceLock<Probes> = OnceLock::new();
 
+static WANTED: tokio::sync::Notify = tokio::sync::Notify::const_new();
+
+/// Somebody reads the measurements: a cluster, or a collector of metrics. Before that, they would only slow each fork down.
+pub fn want() {
+    WANTED.notify_one();
+}
+
+/// Waits for [`want`].
+pub async fn wanted() {
+    WANTED.notified().await;
+}
+
 /// The probes of this daemon, once they are loaded.
 pub fn get() -> Option<&'static Probes> {
     PROBES.get()

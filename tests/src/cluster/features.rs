@@ -26,9 +26,12 @@ fn sh(cluster: &Cluster, text: &str) -> Result<()> {
     script::sh(cluster, N1, &format!("{STEPS}{text}")).map(drop)
 }
 
-/// The daemon starts without eBPF. A mistaken log level neither stops nor silences it.
+/// A single server loads eBPF for its metrics, unless that is switched off. A mistaken log level neither stops nor silences it.
 fn start(cluster: &Cluster) -> Result<()> {
-    sh(cluster, "soon has_ebpf; checks_config")?;
+    sh(
+        cluster,
+        "sleep 8; refused '' has_ebpf; scrape; soon has_ebpf; checks_config",
+    )?;
     cluster.stop_daemon(N1)?;
     sh(
         cluster,
@@ -37,7 +40,7 @@ fn start(cluster: &Cluster) -> Result<()> {
     cluster.start_daemon(N1)?;
     sh(
         cluster,
-        "soon 'grep \"ebpf = false\" /var/log/ssid.log'; refused '' has_ebpf
+        "soon 'grep \"ebpf = false\" /var/log/ssid.log'; scrape; refused '' has_ebpf
         grep 'warning.*is ignored' /var/log/ssid.log; sed -i 1,2d /etc/ssid/ssid.toml",
     )?;
     cluster.stop_daemon(N1)?;

@@ -4,6 +4,7 @@
 # The steps of features.rs.
 
 has_ebpf() { grep -s ^prog_id /proc/"$(pgrep -xo ssid)"/fdinfo/* | grep .; }
+scrape() { python3 -c 'import urllib.request; urllib.request.urlopen("http://127.0.0.1:7401/metrics")'; }
 
 switched_off() {
     cd "$(user mktemp -d)" || return

@@ -17,7 +17,7 @@ use crate::base::audit;
 use crate::base::config::Config;
 use crate::base::sockets::Sockets;
 use crate::cluster::{Cluster, Parts};
-use crate::load::measure;
+use crate::load::{measure, probes};
 use crate::membership::join;
 use crate::membership::local_state::{self, LocalNode, Store};
 use crate::membership::{self, Membership, NodeControl};
@@ -156,6 +156,7 @@ async fn start(
     tasks.spawn(Arc::clone(&net).accept(listener, sender));
     tasks.spawn(dispatch(callers, Arc::clone(&cluster)));
     let state = config.owns_machine.then(|| config.state.clone());
+    probes::want();
     tasks.spawn(Arc::clone(&cluster.loads).compare_loads(state.clone()));
     if let Some(state) = state {
         tasks.spawn(Arc::clone(&cluster.images).tend());

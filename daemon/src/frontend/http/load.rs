@@ -28,6 +28,7 @@ pub(super) struct Loaded {
 impl Loaded {
     /// Reads the current values.
     pub(super) fn now(cluster: Option<&Cluster>) -> Self {
+        probes::want();
         let machines = cluster.map_or_else(Vec::new, |c| c.loads.heard_of_peers());
         Self {
             load: measure::now(),
