@@ -131,10 +131,8 @@ soak-vm: all vm ## in VMs, let nodes of each role fail, drain nodes, and move pr
 fuzz: ## fuzz the parsers of external input, each target for FUZZ_SECONDS (600)
 	@fuzz/run $(TARGETS)
 
-bench: test-deb vm ## measure the figures given in Documentation/
-	@$(MAKE) BENCH=1 all
-	@tests/bench
-	@vm/rust cargo test --release -p ssid --locked --lib -- --ignored --nocapture figure_
+bench: test-deb vm ## measure the table of Documentation/figures.md, and write it there: about two hours
+	@tests/bench --record
 
 # The programs that conduct the demos are built beside the rest.
 PREPARE_DEMO := vm/prepare '$(CARGO) build --quiet --locked --package ssi-tests'

@@ -13,6 +13,8 @@ import subprocess
 
 # Everything that QEMU can emulate except the flags for fast string instructions, which it executes byte by byte.
 TCG = ["-accel", "tcg", "-cpu", "max,-erms,-fsrm,-fzrm,-fsrs,-fsrc"]
+# Each instruction takes a nanosecond of the guest's time.
+COUNTING = ["-icount", "shift=0", *TCG]
 KVM = ["-accel", "kvm", "-cpu", "host"]
 
 CACHE = os.environ.get("UNUM_CACHE") or os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "unum")
@@ -49,6 +51,8 @@ def clock(options: list[str]) -> str:
 
     On a busy host, the kernel's first measurement may be wrong. Then it rejects the exact one, and its clock drifts.
     """
+    if options == COUNTING:
+        return " tsc_early_khz=1000000 tsc=reliable"
     with open("/proc/cpuinfo") as file:
         # On x86, this is twice the frequency in MHz.
         found = re.search(r"^bogomips\s*: ([\d.]+)", file.read(), re.MULTILINE)

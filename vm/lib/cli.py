@@ -47,6 +47,8 @@ default of --cpus (2).
   --apps, --volumes, --pods, --sites   take the same; with --stock, --sites adds NetworkManager
   --large     the same with 8 GiB and four CPUs in two NUMA nodes, unless --mem or --cpus follows
   --emulated  does without KVM, so that the processor is the same on every host
+  --counting  the same, and the clock of a busy node counts its instructions as nanoseconds; for nodes with one CPU
+  --disk MIB  is the size of the second disk, which has /var/lib/ssid except with --stock; by default that of the memory
   --one-thread  lets the emulated CPUs of a node take turns: none spins for another, but they meet in fewer races;
               UNUM_TCG_THREAD=single or multi decides this for all clusters
   --no-ssi    only boots; neither module nor ssid
@@ -154,16 +156,16 @@ def verb_console(args):
 
 
 def verb_up(args):
-    options = {"mem": 512, "ssi": True, "form": True, "released": None}
+    options = {"mem": 512, "disk": 0, "ssi": True, "form": True, "released": None}
     options |= dict.fromkeys(("template", "checkers", "systemd", "stock", "overlay", "mixed", "bench", "plain"), False)
     options["apps"] = options["cockpit"] = options["everyday"] = options["large"] = options["volumes"] = options["pods"] = False
-    options["sites"] = options["emulated"] = options["oldest"] = options["one-thread"] = False
+    options["sites"] = options["emulated"] = options["oldest"] = options["one-thread"] = options["counting"] = False
     options["grub"] = "--grub" in args
     count = None
     args = ["--cpus", os.environ.get("UNUM_CPUS") or "2", *args]
     while args:
         word = args.pop(0)
-        if word in ("--cpus", "--mem"):
+        if word in ("--cpus", "--mem", "--disk"):
             if not args or not args[0].isdecimal():
                 raise Usage(f"{word} needs a number")
             options[word[2:]] = int(args.pop(0))
@@ -175,7 +177,7 @@ def verb_up(args):
             options[word[2:]] = True
         elif word == "--large":
             options |= {"large": True, "cpus": 4, "mem": 8192}
-        elif word in ("--volumes", "--pods", "--emulated", "--oldest", "--one-thread"):
+        elif word in ("--volumes", "--pods", "--emulated", "--oldest", "--one-thread", "--counting"):
             options[word[2:]] = True
         elif word == "--cockpit":
             options |= {"cockpit": True, "systemd": True}

@@ -223,6 +223,8 @@ class Cluster:
             "root": root,
             "accel": accel.TCG if options["emulated"] else accel.choose(qemu, next(iter(kernels.values())), initramfs),
         }
+        if options["counting"]:
+            self._config |= {"accel": accel.COUNTING, "one-thread": True}
         has_snapshots = options["stock"] and not options["grub"]
         try:
             if options["grub"]:
@@ -351,7 +353,7 @@ class Cluster:
 
     def description(self, node: int) -> list[str]:
         """All that a saved VM must have in common with a node that starts from it."""
-        return [*self.qemu(node), *MKFS, str(ssi.PROGRAMS_BYTES)]
+        return [*self.qemu(node), *MKFS, str(ssi.PROGRAMS_BYTES + self.config["disk"])]
 
     def template(self):
         """The path of the saved memory of a booted VM, from which nodes start. It is made on first use."""
@@ -372,7 +374,7 @@ class Cluster:
     def power_on(self, node, *options: str):
         """Starts a node's VM and waits until QEMU answers. The kernel in it has not booted yet."""
         disk, root = self.path(node, "disk"), f"{self.root_disks()}/n{node}"
-        makers = {disk: [*MKFS, disk, f"{self.config['mem']}M"]}
+        makers = {disk: [*MKFS, disk, f"{self.config['disk'] or self.config['mem']}M"]}
         if self.config["stock"]:
             os.makedirs(self.root_disks(), exist_ok=True)
             makers[root] = ["qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", self.config["root"], root]
@@ -468,6 +470,8 @@ class Cluster:
         status, _, said = channel.capture(path, ["/usr/lib/unum/agent", "clock"], timeout=patience.stretched(START_TIMEOUT_S))
         if status:
             raise Failure(f"n{node}: its clock cannot be set: {said}")
+        if self.config["counting"]:
+            return
         time.sleep(max(0, deadline - time.monotonic()))
         last = self.uptime(path)
         least, most = last[0] - first[2], last[2] - first[0]

@@ -152,6 +152,9 @@ def form(cluster):
     print("n1: ssictl cluster init", flush=True)
     line = json.loads(ssictl(cluster, 1, "cluster", "init", "--addr", "10.77.0.1", "-o", "json"))
     for node in cluster.nodes[1:]:
+        # Such clocks fall behind while their nodes compute.
+        for other in cluster.nodes if cluster.config["counting"] else ():
+            cluster.set_clock(other)
         print(f"n{node}: ssictl node join {line['addr']} --token ... --ca-hash ...", flush=True)
         ssictl(cluster, node, "node", "join", line["addr"], "--token", line["token"], "--ca-hash", line["ca_hash"])
 

@@ -27,7 +27,7 @@ impl Bench {
 
     /// The longest gap between two lines in microseconds, from the migration until 10 s after it. Without a migration,
     /// in 10 s. `beat` moves with its family.
-    fn gap(&self, mib: u32, moves: bool, family: usize) -> Result<f64> {
+    pub(super) fn gap(&self, mib: u32, moves: bool, family: usize) -> Result<f64> {
         let path = self.program("beat")?;
         let beating = self.beating(mib, family)?;
         let script =

@@ -3,19 +3,17 @@
 //! The benchmarks. Each result is the ratio of a measurement with the product to one of the same VMs without it. The
 //! two are measured alternately.
 //!
-//! `tests/bench [NAME...]` runs all benchmarks, or those named: `fault`, `stream`, `touch`, `downtime`, `family`, `scale`,
-//! `compute`, `everyday`, `sockets`, `address`, `shm-plain`, `drain`, `shm`, `lock`, `idle`, `view`, `load`. The environment
-//! variable `ROUNDS` sets the number of rounds (default 9). `Documentation/figures.md` describes the results.
-//! `sparse`, `workers` and `allocate` run on large machines. `drain-lz4` has memory that compresses, and `wire` simulates.
-//! `drain-slow` and `drain-slow-lz4` have a wire of 64 Mbit/s.
-//! `settle`, `jobs`, `xargs`, `make` and `unspread` measure balancing, and `checkpoint` stored programs.
+//! `tests/bench [--record] [NAME...]` runs all benchmarks, or those named; `tests/README.md` lists them. `--record` writes their
+//! results into the manual, and without names runs those of its table. The environment variable `ROUNDS` sets the number of rounds.
 
 #![forbid(unsafe_code)]
 
 mod address;
 mod balance;
+mod busy;
 mod checkpoint;
 mod compute;
+mod cost;
 mod downtime;
 mod drain;
 mod files;
@@ -23,11 +21,13 @@ mod idle;
 mod large;
 mod load;
 mod lock;
+mod park;
 mod pods;
 mod scale;
 mod shm;
 mod sites;
 mod sockets;
+mod table;
 mod touch;
 mod view;
 mod volumes;
@@ -90,6 +90,24 @@ fn divide(values: &[f64], units: &[f64]) -> Vec<f64> {
 }
 
 impl Figure {
+    /// The ratios of the values of each round to their baselines.
+    fn of(name: &str, (values, baselines, unit): (&[f64], &[f64], &str), aim: Aim) -> Self {
+        let [value, baseline] = [values, baselines].map(|all| table::rounded(median(all)));
+        Self {
+            name: name.to_owned(),
+            ratios: divide(values, baselines),
+            aim,
+            beside: format!("{value} to {baseline} {unit}"),
+        }
+    }
+
+    fn is_reached(&self) -> bool {
+        match self.aim {
+            Aim::AtMost(aim) => median(&self.ratios) <= aim,
+            Aim::AtLeast(aim) => median(&self.ratios) >= aim,
+        }
+    }
+
     fn print(&self) {
         let middle = median(&self.ratios);
         let low = self.ratios.iter().copied().fold(f64::INFINITY, f64::min);
@@ -98,15 +116,19 @@ impl Figure {
             .iter()
             .copied()
             .fold(f64::NEG_INFINITY, f64::max);
-        let (words, aim, reached) = match self.aim {
-            Aim::AtMost(aim) => ("at most", aim, middle <= aim),
-            Aim::AtLeast(aim) => ("at least", aim, middle >= aim),
+        let (words, aim) = match self.aim {
+            Aim::AtMost(aim) => ("at most", aim),
+            Aim::AtLeast(aim) => ("at least", aim),
         };
         println!(
             "{:<44} {middle:>8.3} ({low:.3} to {high:.3}, {} rounds)  aim: {words} {aim}: {}",
             self.name,
             self.ratios.len(),
-            if reached { "reached" } else { "MISSED" }
+            if self.is_reached() {
+                "reached"
+            } else {
+                "MISSED"
+            }
         );
         if !self.beside.is_empty() {
             println!("    {}", self.beside);
@@ -126,14 +148,40 @@ fn report(name: &str, figures: Result<Vec<Figure>>) {
 }
 
 fn run() -> Result<ExitCode> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let mut words: Vec<String> = std::env::args().skip(1).collect();
+    let records = words.first().is_some_and(|word| word == "--record");
+    if records {
+        words.remove(0);
+        if words.is_empty() {
+            words.extend(table::NAMES.map(str::to_owned));
+        }
+    }
     let rounds = std::env::var("ROUNDS")
         .ok()
-        .map_or(Ok(9), |word| word.parse())
+        .map_or(Ok(if records { 3 } else { 9 }), |word| word.parse())
         .context("ROUNDS")?;
     let wanted = |name: &str| words.is_empty() || words.iter().any(|word| word == name);
     let name = std::env::var("CLUSTER").unwrap_or_else(|_| format!("bench{}", std::process::id()));
     let up = |nodes, options| Bench::up(&name, nodes, options, rounds);
+    let alone = ["--counting", "--no-form"];
+    let of_table: [(&str, u16, &[&str], Measure); 6] = [
+        ("reboot", 1, &park::SERVER, Bench::reboot),
+        ("growth", 1, &alone, Bench::growth),
+        ("cost", 1, &alone, Bench::cost_alone),
+        ("cost", 2, &["--counting"], Bench::cost_with_guests),
+        ("moves", 2, &[], Bench::moves),
+        ("crowd", 2, &["--everyday", "--mem", "2048"], Bench::crowd),
+    ];
+    for (_, nodes, options, measure) in of_table.into_iter().filter(|one| wanted(one.0)) {
+        let bench = Bench::up(&name, nodes, options, rounds)?;
+        for figure in measure(&bench)? {
+            figure.print();
+            if records {
+                table::record(&figure)?;
+            }
+        }
+        bench.cluster.check()?;
+    }
     let agreed = ["lock", "idle", "view", "load", "files"];
     let has_own_cluster = |name: &str| {
         [
@@ -151,6 +199,7 @@ fn run() -> Result<ExitCode> {
         ]
         .contains(&name)
             || agreed.contains(&name)
+            || table::NAMES.contains(&name)
             || large::NAMES.contains(&name)
             || balance::NAMES.contains(&name)
     };
@@ -264,15 +313,14 @@ fn processes(bench: &Bench, wanted: impl Fn(&str) -> bool) -> Result<()> {
     if wanted("compute") {
         report("compute", bench.compute());
     }
-    if wanted("everyday") {
-        report("everyday", bench.everyday());
-    }
     // This comes last, because the module cannot be unloaded afterwards.
     if wanted("shm-plain") {
         report("shm-plain", bench.shm_plain());
     }
     bench.cluster.check()
 }
+
+type Measure = fn(&Bench) -> Result<Vec<Figure>>;
 
 struct Bench {
     cluster: Cluster,
@@ -293,7 +341,9 @@ impl Bench {
         let shape = Shape { nodes, options };
         let cluster = Cluster::up(name, shape)?;
         let bench = Self { cluster, rounds };
-        bench.pin()?;
+        if nodes > 1 {
+            bench.pin()?;
+        }
         println!(
             "{nodes} nodes of one processor each, {rounds} rounds, each figure: median (lowest to highest)"
         );

@@ -21,7 +21,7 @@ const KINDS: [(&str, u32); 6] = [
 
 impl Bench {
     /// The sum of the downtimes of a move there and of one back, in ms.
-    fn there_and_back(&self, kind: &str, count: u32) -> Result<f64> {
+    pub(super) fn there_and_back(&self, kind: &str, count: u32) -> Result<f64> {
         let line = format!("scale {kind} {count}");
         let mut proc = Proc::start(&self.cluster, &Start::guest(&line).fixed().root())?;
         proc.wait_line("READY", LONG)?;
