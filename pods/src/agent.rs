@@ -149,6 +149,8 @@ struct Node {
     holder: Holder,
     /// Whether the proxies need no look until the state changes.
     is_settled: bool,
+    /// The ports for which the proxies had no pods at the last look.
+    unserved: proxy::Ports,
     report: Report,
 }
 
@@ -227,16 +229,25 @@ impl Node {
             self.release(world, &BTreeSet::new());
             return result;
         }
+        let is_due =
+            is_new || !self.is_settled || world.routes.keys().any(|name| !proxy::unit(name).runs());
+        let unserved = is_due.then(|| proxy::unserved(world));
+        // A port closes before its proxy loses the last pod, and opens after it has got the first.
+        self.unserved.extend(unserved.iter().flatten().cloned());
         // A new holder must pass old connections on before it gets them.
         result = result.and(
             self.rules
-                .follow(world, &self.report.pods)
+                .follow(world, &self.report.pods, &self.unserved)
                 .and_then(|()| self.hold_addresses(world)),
         );
-        if is_new || !self.is_settled || world.routes.keys().any(|name| !proxy::unit(name).runs()) {
+        if let Some(unserved) = unserved {
             let (used, ran) = self.run_proxies(world);
             self.release(world, &used);
-            result = result.and(ran);
+            self.unserved = unserved;
+            result =
+                result
+                    .and(ran)
+                    .and(self.rules.follow(world, &self.report.pods, &self.unserved));
         }
         result.and(self.pods.start_one(daemon))
     }

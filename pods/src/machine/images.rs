@@ -35,8 +35,18 @@ fn path(id: Hash, end: &str) -> Result<PathBuf> {
     Ok(make_dir(directory())?.join(format!("{id}{end}")))
 }
 
+/// Beside a digest a tag means nothing, and podman refuses it.
+fn without_idle_tag(name: &str) -> String {
+    let bare = name.split_once('@').and_then(|(tagged, digest)| {
+        let (bare, tag) = tagged.rsplit_once(':')?;
+        (!tag.contains('/')).then(|| format!("{bare}@{digest}"))
+    });
+    bare.unwrap_or_else(|| name.into())
+}
+
 /// Kubernetes looks for a name without a registry at Docker Hub.
 fn qualified(name: &str) -> String {
+    let name = &*without_idle_tag(name);
     match name.split_once('/') {
         Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => name.into(),
         Some(_) => format!("docker.io/{name}"),
@@ -49,7 +59,7 @@ pub fn find(name: &str) -> Result<Option<Image>> {
         bail!("{lack}");
     }
     // For a short name, podman would also take that of another vendor.
-    let full = qualified(name);
+    let (full, name) = (qualified(name), without_idle_tag(name));
     if full != name
         && let Some(built) = inspect(&format!("localhost/{name}"))?
     {
@@ -205,6 +215,8 @@ fn a_name_without_a_registry_is_of_docker_hub() {
         "grafana/grafana",
         "registry.example:5000/a",
         "localhost/a",
+        "a.example:5000/a:1@sha256:0",
+        "a.example:5000/a@sha256:0",
     ]
     .map(qualified);
     assert_eq!(
@@ -213,7 +225,9 @@ fn a_name_without_a_registry_is_of_docker_hub() {
             "docker.io/library/nginx:1.27",
             "docker.io/grafana/grafana",
             "registry.example:5000/a",
-            "localhost/a"
+            "localhost/a",
+            "a.example:5000/a@sha256:0",
+            "a.example:5000/a@sha256:0"
         ]
     );
 }

@@ -135,10 +135,13 @@ fn arp_socket() -> Result<OwnedFd> {
 pub struct Holder {
     changed: Option<Instant>,
     announced: Option<Instant>,
+    /// Those for which another machine has answered since the last quorum.
+    yielded: BTreeSet<Ipv4Addr>,
 }
 
 impl Holder {
     /// Returns what it holds. Without a quorum it cannot know whether the others have a new holder, so it asks the network.
+    /// It does so also for one that it has dropped meanwhile, for the lack of a link or a proxy.
     pub fn hold(
         &mut self,
         interfaces: &Interfaces,
@@ -146,11 +149,13 @@ impl Holder {
         has_quorum: bool,
     ) -> Result<BTreeSet<Ipv4Addr>> {
         let held = interfaces.held();
-        wanted.retain(|address| {
-            interfaces.wire(*address).is_some() && (has_quorum || held.contains(address))
-        });
-        if !has_quorum {
-            wanted = &wanted - &interfaces.taken(&wanted)?;
+        wanted.retain(|address| interfaces.wire(*address).is_some());
+        if has_quorum {
+            self.yielded.clear();
+        } else {
+            let taken = interfaces.taken(&(&wanted - &self.yielded))?;
+            self.yielded.extend(taken);
+            wanted = &wanted - &self.yielded;
         }
         if wanted != held {
             let line = |address| {

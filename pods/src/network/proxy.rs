@@ -20,6 +20,9 @@ const MAX_CONNECTIONS: u32 = 30_000;
 /// Probes say which pods are ready. haproxy checks one itself only after errors, such as those of a node that has just died.
 const CHECKS: &str = "check inter 1h fastinter 1s downinter 1s rise 1 fall 3 observe layer4 error-limit 1 on-error sudden-death";
 
+/// Ports, each with the name of its Service.
+pub type Ports = BTreeSet<(String, u16)>;
+
 struct Server {
     port: u16,
     name: String,
@@ -110,6 +113,21 @@ fn servers(world: &World, service: &Service) -> Vec<Server> {
                 .filter_map(move |replica| server(port, replica))
         })
         .collect()
+}
+
+/// The ports behind which no pod is ready.
+pub fn unserved(world: &World) -> Ports {
+    let mut all = Ports::new();
+    for (name, service) in &world.services {
+        let servers = servers(world, service);
+        let numbers = service.ports.iter().map(|port| port.number);
+        all.extend(
+            numbers
+                .filter(|port| servers.iter().all(|one| one.port != *port))
+                .map(|port| (name.clone(), port)),
+        );
+    }
+    all
 }
 
 fn configuration(name: &str, service: &Service, route: &Route, servers: &[Server]) -> String {

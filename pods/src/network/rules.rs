@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 
 use anyhow::{Context, Result};
 
+use super::proxy::Ports;
 use crate::machine::{self, SOON};
 use crate::pod::{BRIDGE, NETWORK};
 use crate::state::World;
@@ -16,7 +17,7 @@ use crate::state::records::{CLUSTER_IPS, Status};
 
 const TABLE: &str = "table ip unum_pods";
 
-fn text(world: &World, pods: &BTreeMap<String, Status>) -> String {
+fn text(world: &World, pods: &BTreeMap<String, Status>, unserved: &Ports) -> String {
     let [
         mut outside,
         mut inside,
@@ -24,8 +25,16 @@ fn text(world: &World, pods: &BTreeMap<String, Status>) -> String {
         mut strays,
         mut closed,
     ] = [const { String::new() }; 5];
-    for route in world.routes.values() {
+    for (name, route) in &world.routes {
         for (&port, listener) in &route.listeners {
+            let node_port = route.node_ports.get(&port);
+            // haproxy would accept the connection, and then close it.
+            if unserved.contains(&(name.clone(), port)) {
+                closed.extend(
+                    node_port.map(|port| format!("tcp dport {port} ct state new jump refuse\n")),
+                );
+                continue;
+            }
             let rule = |to: String, port: u16| {
                 format!(
                     "{to} tcp dport {port} dnat to {}:{listener}\n",
@@ -38,12 +47,7 @@ fn text(world: &World, pods: &BTreeMap<String, Status>) -> String {
                     .address
                     .map(|address| rule(format!("ip daddr {address}"), port)),
             );
-            outside.extend(
-                route
-                    .node_ports
-                    .get(&port)
-                    .map(|port| rule("fib daddr type local".into(), *port)),
-            );
+            outside.extend(node_port.map(|port| rule("fib daddr type local".into(), *port)));
         }
         let Some(address) = route.address else {
             continue;
@@ -84,7 +88,7 @@ fn text(world: &World, pods: &BTreeMap<String, Status>) -> String {
             chain outside {{\n{outside}}}
             chain inside {{\n{inside}}}
             chain published {{\n{published}}}
-            chain refuse {{ ct state new reject; drop; }}
+            chain refuse {{ tcp flags & (syn | ack) == syn reject with tcp reset; ct state new reject; drop; }}
             chain strays {{ type filter hook prerouting priority -150;\n{strays}}}
             chain arriving {{
                 type nat hook prerouting priority -100;
@@ -153,7 +157,12 @@ fn restore_podman() -> Result<()> {
 }
 
 impl Rules {
-    pub fn follow(&mut self, world: &World, pods: &BTreeMap<String, Status>) -> Result<()> {
+    pub fn follow(
+        &mut self,
+        world: &World,
+        pods: &BTreeMap<String, Status>,
+        unserved: &Ports,
+    ) -> Result<()> {
         if self.monitor.as_ref().is_none_or(JoinHandle::is_finished) {
             self.loaded.clear();
             machine::run(
@@ -164,7 +173,7 @@ impl Rules {
                 thread::spawn(|| restore_podman().unwrap_or_else(|e| eprintln!("{e:#}")));
             }
         }
-        let text = text(world, pods);
+        let text = text(world, pods, unserved);
         if text != self.loaded {
             machine::feed(SOON, &["nft", "-f", "-"], &text)?;
             self.loaded = text;

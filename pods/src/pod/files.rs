@@ -2,11 +2,11 @@
 
 //! The volumes of a pod, and its `/etc/hosts`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
-use std::io::Write;
+use std::io::Read;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -17,8 +17,12 @@ use super::order::Order;
 use crate::machine::{make_dir, names_in};
 use crate::manifest::template::Reference;
 
+/// Of the lines that containers add to `/etc/hosts`, so much is kept.
+const MAX_HOSTS_BYTES: u64 = 1 << 20;
+
+/// Containers may write to it, so it is not in the node's memory. No volume can have its name.
 pub fn hosts(place: Place) -> PathBuf {
-    place.run().join("hosts")
+    place.lib().join("etc.hosts")
 }
 
 /// A ConfigMap may hold scripts, which could not run from `/run`.
@@ -109,7 +113,7 @@ pub fn prepare(place: Place, order: &Order) -> Result<()> {
     Ok(())
 }
 
-/// The file itself is mounted, so it is changed in place.
+/// The file itself is mounted, so it is changed in place. The lines that a container has added stay.
 fn write_hosts(place: Place, order: &Order, ip: Ipv4Addr) -> Result<()> {
     let spec = &order.revision.template.spec;
     let mut text = format!(
@@ -123,18 +127,41 @@ fn write_hosts(place: Place, order: &Order, ip: Ipv4Addr) -> Result<()> {
             alias.hostnames.clone().unwrap_or_default().join(" ")
         );
     }
+    let mut services = String::new();
     for (name, (address, _)) in &order.services {
-        text += &format!(
+        services += &format!(
             "{address} {name}.default.svc.cluster.local {name}.default.svc {name}.default {name}\n"
         );
     }
-    let mut file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(hosts(place))?;
-    file.write_all(text.as_bytes())?;
-    Ok(file.set_len(text.len() as u64)?)
+    let (record, ours) = (place.lib().join("etc.hosts.ours"), text.clone() + &services);
+    let before = fs::read_to_string(&record).unwrap_or_default();
+    if before == ours {
+        return Ok(());
+    }
+    let (file, mut found) = (
+        File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(hosts(place))?,
+        Vec::new(),
+    );
+    (&file).take(MAX_HOSTS_BYTES).read_to_end(&mut found)?;
+    let (found, before) = (
+        String::from_utf8_lossy(&found),
+        BTreeSet::from_iter(before.lines()),
+    );
+    text.extend(
+        found
+            .lines()
+            .filter(|line| !before.contains(line))
+            .flat_map(|line| [line, "\n"]),
+    );
+    text += &services;
+    file.write_all_at(text.as_bytes(), 0)?;
+    file.set_len(text.len() as u64)?;
+    Ok(fs::write(record, ours)?)
 }
 
 fn write_data(place: Place, order: &Order, volume: &Volume) -> Result<()> {

@@ -5,7 +5,7 @@
 use std::fs::{self, Permissions};
 use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, sleep};
@@ -39,6 +39,13 @@ fn hide_database() -> Result<()> {
         fs::set_permissions(path, Permissions::from_mode(0o600))?;
     }
     Ok(())
+}
+
+/// A file of settings for podman, which would allow a container only 2,048 threads.
+fn settings() -> Result<PathBuf> {
+    let path = Path::new(RUN).join("containers.conf");
+    let _alone = lock(&path.with_extension("lock"))?;
+    replace(&path, b"[containers]\npids_limit = -1\n").map(|_| path)
 }
 
 /// Makes the network if this node has none. podman chooses a subnet that the machine does not use.
@@ -146,12 +153,17 @@ impl Pod {
         let secret = spec::shield_texts(&mut manifest, &secret_name);
         let documents =
             Vec::from_iter(secret.iter().chain([&manifest]).map(as_yaml_flow)).join("\n---\n");
+        let module = format!(
+            "--module={}",
+            settings().map_err(|e| ("RunContainerError", e))?.display()
+        );
         let network = format!(
             "--network={NETWORK}:ip={ip},mac=02:75:6e:75:6d:{0:02x},host_interface_name=unump{0}",
             order.index
         );
         let play = [
             "podman",
+            &module,
             "kube",
             "play",
             "--quiet",

@@ -144,7 +144,6 @@ fn container(place: Place, order: &Order, ip: Ipv4Addr, said: &Container) -> Res
         mounts.push(VolumeMount {
             name: HOSTS_VOLUME.into(),
             mount_path: HOSTS.into(),
-            read_only: Some(true),
             ..VolumeMount::default()
         });
     }
