@@ -162,17 +162,16 @@ impl Manifest {
     }
 }
 
-fn check(body: &mut Value) -> Result<(Kind, String), Vec<Fault>> {
+/// None for a kind that is ignored.
+fn check(body: &mut Value, hints: &mut Vec<Fault>) -> Result<Option<(Kind, String)>, Vec<Fault>> {
     let said = body["kind"]
         .as_str()
+        .or(body["resources"].is_array().then_some("Kustomization"))
         .ok_or_else(|| vec![Fault::at("kind", "is missing")])?;
-    let kind = Kind::ALL.into_iter().find(|kind| kind.to_string() == said);
-    let kind = kind.ok_or_else(|| {
-        vec![Fault::at(
-            "kind",
-            format!("{said:.80} is not supported, only Deployment, Service, ConfigMap and Secret"),
-        )]
-    })?;
+    let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.to_string() == said) else {
+        hints.push(fields::other_kind(said).map_err(|f| vec![f])?);
+        return Ok(None);
+    };
     if let Some(Value::Object(all)) = body.pointer_mut("/metadata/annotations") {
         all.retain(|name, _| !OF_SERVER.contains(&name.as_str()));
     }
@@ -182,10 +181,10 @@ fn check(body: &mut Value) -> Result<(Kind, String), Vec<Fault>> {
         "a headless Service is not supported: remove this line",
     )
     .map_err(|f| vec![f])?;
-    fields::filter(kind, body)?;
+    hints.extend(fields::filter(kind, body)?);
     data::unwrap_lines(kind, body);
     check_values(kind, body)
-        .map(|name| (kind, name))
+        .map(|name| Some((kind, name)))
         .map_err(|f| vec![f])
 }
 
@@ -214,27 +213,45 @@ fn check_values(kind: Kind, body: &mut Value) -> Checked<String> {
     Ok(name)
 }
 
-/// The objects of a file, or all that is wrong with them.
-pub fn read(file: &str, bytes: &[u8]) -> Result<Vec<Manifest>, Vec<String>> {
-    let (mut all, mut faults) = (Vec::new(), Vec::new());
-    for Document { mut body, lines } in yaml::documents(bytes)
-        .map_err(|(line, text)| vec![format!("{file}: line {line}: {text:.300}")])?
-    {
-        match check(&mut body) {
-            Ok((kind, name)) => all.push(Manifest {
-                kind,
-                name,
-                body,
-                file: file.into(),
-                lines,
-            }),
-            Err(found) => faults.extend(found.iter().map(|fault| lines.locate(file, fault))),
+/// What files have. The messages name file and line.
+#[derive(Debug, Default)]
+pub struct Found {
+    pub objects: Vec<Manifest>,
+    pub warnings: Vec<String>,
+    pub errors: Vec<String>,
+}
+
+impl Found {
+    pub fn read(&mut self, file: &str, bytes: &[u8]) {
+        let documents = yaml::documents(bytes).unwrap_or_else(|(line, text)| {
+            self.errors
+                .push(format!("{file}: line {line}: {text:.300}"));
+            Vec::new()
+        });
+        for Document { mut body, lines } in documents {
+            let mut hints = Vec::new();
+            let (checked, locate) = (check(&mut body, &mut hints), |fault| {
+                lines.locate(file, fault)
+            });
+            self.warnings.extend(hints.iter().map(locate));
+            self.errors
+                .extend(checked.as_ref().err().into_iter().flatten().map(locate));
+            if let Ok(Some((kind, name))) = checked {
+                self.objects.push(Manifest {
+                    kind,
+                    name,
+                    body,
+                    file: file.into(),
+                    lines,
+                });
+            }
         }
     }
-    if faults.is_empty() {
-        Ok(all)
-    } else {
-        Err(faults)
+
+    fn of(bytes: &[u8]) -> Self {
+        let mut found = Self::default();
+        found.read("f", bytes);
+        found
     }
 }
 
@@ -243,13 +260,13 @@ pub fn read(file: &str, bytes: &[u8]) -> Result<Vec<Manifest>, Vec<String>> {
 /// # Panics
 /// When the input causes harm.
 pub fn fuzz(bytes: &[u8]) {
-    for one in read("", bytes).into_iter().flatten() {
+    for one in Found::of(bytes).objects {
         assert!(
             one.name
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
         );
-        let again = read("", as_yaml_flow(&one.body).as_bytes()).expect("it was accepted");
+        let again = Found::of(as_yaml_flow(&one.body).as_bytes()).objects;
         assert_eq!(again[0].body, one.body);
     }
 }

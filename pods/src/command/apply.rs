@@ -197,21 +197,22 @@ fn write_all(
     Ok(())
 }
 
-/// Returns a word for each.
-fn apply_all(
-    daemon: &Daemon,
-    before: &World,
-    all: &[Manifest],
-    is_dry: bool,
-) -> Result<Vec<&'static str>> {
-    must_be_administrator(daemon, before)?;
+/// What an `apply` would do.
+struct Outcome<'a> {
+    after: World,
+    changes: BTreeMap<(Kind, &'a str), Vec<u8>>,
+    /// One for each object.
+    words: Vec<&'static str>,
+}
+
+fn work_out<'a>(finder: &Finder, all: &'a [Manifest]) -> Result<Outcome<'a>> {
+    let before = finder.world;
     let (mut after, mut changes, mut words) = (before.clone(), BTreeMap::new(), Vec::new());
-    let finder = Finder::new(daemon, before);
     for new in all {
         let refused = |fault| Exit::Refused.saying(new.locate(&fault));
         let (old, object) = (
             before.object(new.kind, &new.name),
-            updated(&finder, new).map_err(refused)?,
+            updated(finder, new).map_err(refused)?,
         );
         words.push(old.map_or("created", |old| {
             if *old == object {
@@ -232,6 +233,26 @@ fn apply_all(
         check_wishes(&after, &new.name)
             .map_err(|fault| Exit::Refused.saying(new.locate(&fault)))?;
     }
+    Ok(Outcome {
+        after,
+        changes,
+        words,
+    })
+}
+
+/// Returns a word for each.
+fn apply_all(
+    daemon: &Daemon,
+    before: &World,
+    all: &[Manifest],
+    is_dry: bool,
+) -> Result<Vec<&'static str>> {
+    must_be_administrator(daemon, before)?;
+    let Outcome {
+        after,
+        changes,
+        words,
+    } = work_out(&Finder::new(Some(daemon), before), all)?;
     if !is_dry {
         write_all(daemon, before, changes)?;
         // The controller would do this too, but the next command should see the address.
@@ -244,9 +265,17 @@ fn apply_all(
 }
 
 pub fn apply(daemon: &Daemon, paths: &[PathBuf], dry_run: Option<DryRun>) -> Result<()> {
-    let all = files::read(paths)?;
+    let found = files::read(paths)?;
+    let all = found.objects;
+    found
+        .warnings
+        .iter()
+        .for_each(|text| out::note(&format!("warning: {text}")));
     let (words, end) = match dry_run {
-        Some(DryRun::Client) => (vec!["created"; all.len()], " (dry run)"),
+        Some(DryRun::Client) => (
+            work_out(&Finder::new(None, &World::default()), &all)?.words,
+            " (dry run)",
+        ),
         _ => (
             amend(daemon, |world| {
                 apply_all(daemon, world, &all, dry_run.is_some())

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::manifest::{self, Fault, MAX_BYTES, Manifest};
+use crate::manifest::{Fault, Found, MAX_BYTES};
 use crate::state::daemon::{Exit, Fail};
 
 const MAX_MESSAGES: usize = 20;
@@ -43,8 +43,8 @@ fn files_of(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(all)
 }
 
-pub fn read(paths: &[PathBuf]) -> Result<Vec<Manifest>> {
-    let (mut all, mut lines, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
+pub fn read(paths: &[PathBuf]) -> Result<Found> {
+    let mut found = Found::default();
     let unreadable = |path: &Path| {
         format!(
             "cannot read {}{}",
@@ -58,35 +58,42 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<Manifest>> {
     };
     for path in paths {
         for file in files_of(path).with_context(|| unreadable(path))? {
-            match manifest::read(
+            found.read(
                 &file.to_string_lossy(),
                 &contents(&file).with_context(|| unreadable(&file))?,
-            ) {
-                Ok(found) => all.extend(found),
-                Err(faults) => lines.extend(faults),
-            }
+            );
         }
     }
-    all.retain(
-        |one| match seen.insert(one.kind.key(&one.name), one.body.clone()) {
+    let mut places = BTreeMap::new();
+    for one in std::mem::take(&mut found.objects) {
+        let at = *places
+            .entry(one.kind.key(&one.name))
+            .or_insert(found.objects.len());
+        match found.objects.get_mut(at) {
+            Some(earlier) if earlier.body == one.body => {}
             Some(earlier) => {
-                lines.extend((earlier != one.body).then(|| {
-                    one.locate(&Fault::at(
-                        "metadata.name",
-                        format!("an earlier {} has this name", one.kind),
-                    ))
-                }));
-                false
+                let text = format!(
+                    "this takes the place of an earlier {} of this name",
+                    one.kind
+                );
+                found
+                    .warnings
+                    .push(one.locate(&Fault::at("metadata.name", text)));
+                *earlier = one;
             }
-            None => true,
-        },
-    );
-    if all.is_empty() && lines.is_empty() {
+            None => found.objects.push(one),
+        }
+    }
+    let mut lines = std::mem::take(&mut found.errors);
+    if found.objects.is_empty() && found.warnings.is_empty() && lines.is_empty() {
         lines.push("the files have no objects".into());
     }
-    lines.truncate(MAX_MESSAGES);
+    if lines.len() > MAX_MESSAGES {
+        let more = lines.split_off(MAX_MESSAGES).len();
+        lines.push(format!("{more} more of these are not shown"));
+    }
     if lines.is_empty() {
-        Ok(all)
+        Ok(found)
     } else {
         Err(Fail {
             exit: Exit::Refused,

@@ -27,14 +27,15 @@ const MAX_BYTES: usize = 1 << 20;
 
 /// Finds out what the names of images mean now.
 pub struct Finder<'a> {
-    daemon: &'a Daemon,
+    /// Without it, nobody is asked, and each image is supposed to be right.
+    daemon: Option<&'a Daemon>,
     pub world: &'a World,
     /// By name, pull policy and former ID, so that a command asks once.
     found: RefCell<BTreeMap<String, Image>>,
 }
 
 impl<'a> Finder<'a> {
-    pub fn new(daemon: &'a Daemon, world: &'a World) -> Self {
+    pub fn new(daemon: Option<&'a Daemon>, world: &'a World) -> Self {
         Self {
             daemon,
             world,
@@ -59,9 +60,15 @@ impl<'a> Finder<'a> {
 
     /// The newest image of this name on any node. `had` is that of an unchanged template, for which no registry is asked.
     fn look_up(&self, container: &Container, had: Option<&Image>) -> Result<Image> {
+        let Some(daemon) = self.daemon else {
+            return Ok(Image {
+                user: "65534".into(),
+                ..Image::default()
+            });
+        };
         let name = template::image(container);
-        let answers = Question::FindImage(name.into())
-            .ask_all::<Option<Image>>(self.daemon, self.world.living());
+        let answers =
+            Question::FindImage(name.into()).ask_all::<Option<Image>>(daemon, self.world.living());
         let found = answers.iter().filter_map(|(node, said)| {
             Some(Image {
                 node: *node,
@@ -101,7 +108,7 @@ impl<'a> Finder<'a> {
         }
         out::note(&format!("pulling {name} on {}", self.world.name_of(node)));
         Question::PullImage(name.into())
-            .ask(self.daemon, node)
+            .ask(daemon, node)
             .map(|image| Image { node, ..image })
             .or_else(|e| {
                 let old = newest.ok_or_else(|| anyhow!("{lack}. It cannot be pulled: {e:#}"))?;

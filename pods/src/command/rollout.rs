@@ -94,7 +94,7 @@ pub fn restart(daemon: &Daemon, which: &Which) -> Result<()> {
             ..
         } = object.revisions.last().cloned().unwrap_or_default();
         images.retain(|_, image| image.is_local);
-        let new = Finder::new(daemon, world)
+        let new = Finder::new(Some(daemon), world)
             .revision(template, &images)
             .map_err(refused)?;
         revise::push(object, Revision { cause, ..new });

@@ -150,6 +150,7 @@ impl Selection {
         match which.words.split_first() {
             None => wanted.extend(
                 files::read(&which.filename)?
+                    .objects
                     .into_iter()
                     .map(|one| (Type::Of(one.kind), Some(one.name))),
             ),

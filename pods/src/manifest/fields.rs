@@ -37,10 +37,35 @@ fn is_empty(value: &Value) -> bool {
 struct Walk {
     kind: Kind,
     faults: Vec<Fault>,
+    hints: Vec<Fault>,
+}
+
+/// The warning for a kind that is ignored, or why it is refused.
+pub fn other_kind(name: &str) -> Result<Fault, Fault> {
+    let fault = |text| Fault::at("kind", format!("{name:.80} {text}"));
+    match RULES["Others"]
+        .get(name)
+        .and_then(|rule| rule.trim().split_once(' '))
+    {
+        Some(("~", warning)) => Ok(fault(format!("is ignored: {warning}"))),
+        Some((_, hint)) => Err(fault(format!("is not supported: {hint}"))),
+        None => Err(fault(format!(
+            "is not supported, only {}",
+            Kind::ALL.map(|kind| kind.to_string()).join(", ")
+        ))),
+    }
 }
 
 impl Walk {
-    /// No field of Kubernetes takes a fraction, so its types object to one exactly if they know the field.
+    fn new(kind: Kind) -> Self {
+        Self {
+            kind,
+            faults: Vec::new(),
+            hints: Vec::new(),
+        }
+    }
+
+    /// No field of Kubernetes takes a list of lists, so its types object to one exactly if they know the field.
     fn is_of_kubernetes(&self, parent: &str, field: &str) -> bool {
         let wrap = |inner, step: &str| match step.split_once('[') {
             Some((name, _)) => json!({ name: [inner] }),
@@ -50,7 +75,7 @@ impl Walk {
             .check_types(
                 &parent
                     .rsplit_terminator('.')
-                    .fold(json!({ field: 0.5 }), wrap),
+                    .fold(json!({ field: [[0]] }), wrap),
             )
             .is_err()
     }
@@ -59,7 +84,7 @@ impl Walk {
     fn object(&mut self, name: &str, path: &str, value: &mut Value) {
         let Value::Object(fields) = value else { return };
         fields.retain(|field, value| {
-            self.faults.len() < MAX_FAULTS
+            self.faults.len() <= MAX_FAULTS
                 && self.field(name, path, field, value).unwrap_or_else(|text| {
                     self.faults.push(Fault::at(format!("{path}{field}"), text));
                     false
@@ -83,22 +108,41 @@ impl Walk {
             let hint = near
                 .map(|near| format!("; did you mean {near}?"))
                 .unwrap_or_default();
-            return match self.is_of_kubernetes(path, field)
-                || name == "Quantities" && near.is_none()
-            {
+            return match self.is_of_kubernetes(path, field) {
                 true if is_empty(value) => Ok(false),
                 true => Err(format!("this field is not supported{hint}")),
                 false => Err(format!("unknown field{hint}")),
             };
         };
+        let (rule, warning) = rule
+            .split_once(" ~ ")
+            .map_or((*rule, None), |(rule, warning)| (rule, Some(warning)));
+        let is_kept = self.follow(rule, name, &format!("{path}{field}"), value)?;
+        if let Some(warning) = warning.filter(|_| is_kept) {
+            self.hints.push(Fault::at(
+                format!("{path}{field}"),
+                format!("is ignored: {warning}"),
+            ));
+        }
+        Ok(is_kept)
+    }
+
+    /// Applies the rule for a field of the type `name`. Returns whether the field is kept.
+    fn follow(
+        &mut self,
+        rule: &str,
+        name: &str,
+        path: &str,
+        value: &mut Value,
+    ) -> Result<bool, String> {
         match (rule.trim().split_once(' '), &mut *value) {
             (Some((":", inner)), Value::Array(all)) => {
                 for (at, one) in all.iter_mut().enumerate() {
-                    self.object(inner, &format!("{path}{field}[{at}]."), one);
+                    self.object(inner, &format!("{path}[{at}]."), one);
                 }
             }
             (Some((":", inner)), one) => {
-                self.object(inner, &format!("{path}{field}."), one);
+                self.object(inner, &format!("{path}."), one);
                 // Without its defaults, a probe that says nothing else would vanish.
                 if inner == "Probe" {
                     return Ok(!one.is_null());
@@ -129,19 +173,19 @@ impl Walk {
                 .for_each(|text| *text = "".into()),
             _ => {}
         }
-        Ok(*rule != " -" && !is_empty(value))
+        Ok(rule != " -" && !is_empty(value))
     }
 }
 
-/// Removes what is empty, a default, or filled in by a server.
-pub fn filter(kind: Kind, body: &mut Value) -> Result<(), Vec<Fault>> {
-    let mut walk = Walk {
-        kind,
-        faults: Vec::new(),
-    };
+/// Removes what is empty, a default, or filled in by a server. Returns the warnings for hints.
+pub fn filter(kind: Kind, body: &mut Value) -> Result<Vec<Fault>, Vec<Fault>> {
+    let mut walk = Walk::new(kind);
     walk.object(&kind.to_string(), "", body);
+    if let Some(last) = walk.faults.get_mut(MAX_FAULTS) {
+        last.text += "; the rest of this object is not checked";
+    }
     if walk.faults.is_empty() {
-        Ok(())
+        Ok(walk.hints)
     } else {
         Err(walk.faults)
     }
@@ -174,14 +218,7 @@ mod tests {
     #[test]
     fn kubernetes_has_each_field_of_the_list() {
         for kind in Kind::ALL {
-            must_be_known(
-                &Walk {
-                    kind,
-                    faults: Vec::new(),
-                },
-                &kind.to_string(),
-                "",
-            );
+            must_be_known(&Walk::new(kind), &kind.to_string(), "");
         }
     }
 }

@@ -11,15 +11,29 @@ const SERVED: &str = include_str!("../../../fuzz/corpus/manifest/served.yaml");
 const RICH: &str = include_str!("../../../fuzz/corpus/manifest/rich.yaml");
 
 pub fn bodies(text: impl AsRef<[u8]>) -> Vec<Value> {
-    read("f", text.as_ref())
-        .unwrap()
-        .into_iter()
-        .map(|one| one.body)
-        .collect()
+    let found = Found::of(text.as_ref());
+    assert_eq!(found.errors, [""; 0]);
+    found.objects.into_iter().map(|one| one.body).collect()
 }
 
 fn refusal(text: &str) -> String {
-    read("f", text.as_bytes()).unwrap_err().join("\n")
+    Found::of(text.as_bytes()).errors.join("\n")
+}
+
+#[test]
+fn a_hint_gets_a_warning_and_a_protection_is_refused() {
+    let hinted = WEB.replace(
+        "      nodeSelector",
+        "      tolerations: [{key: a}]\n      nodeSelector",
+    ) + "---\nkind: HorizontalPodAutoscaler";
+    let found = Found::of(hinted.as_bytes());
+    assert_eq!((found.objects.len(), found.warnings.len()), (2, 2));
+    assert!(
+        found.warnings[0].starts_with("f: line 27: spec.template.spec.tolerations: is ignored")
+    );
+    assert!(refusal("kind: NetworkPolicy").contains("is not supported"));
+    let many = String::from_iter((0..30).map(|at| format!("\nfield{at}: 1")));
+    assert!(refusal(&format!("kind: Secret{many}")).ends_with("is not checked"));
 }
 
 #[test]
