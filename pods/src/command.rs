@@ -97,7 +97,11 @@ fn amend<T>(daemon: &Daemon, change: impl Fn(&World) -> Result<T>) -> Result<T> 
 
 fn public(daemon: &Daemon, command: PodCommand) -> Result<()> {
     match command {
-        PodCommand::Apply { filename, dry_run } => apply::apply(daemon, &filename, dry_run),
+        PodCommand::Apply {
+            filename,
+            dry_run,
+            namespace,
+        } => apply::apply(daemon, &filename, dry_run, namespace.as_deref()),
         PodCommand::Get {
             which,
             output,
@@ -108,6 +112,7 @@ fn public(daemon: &Daemon, command: PodCommand) -> Result<()> {
             output,
             show_labels,
             no_headers,
+            all_namespaces: which.all_namespaces,
         }
         .run(daemon, &which, watch),
         PodCommand::Describe(which) => describe::describe(daemon, &which),

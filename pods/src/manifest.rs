@@ -20,7 +20,7 @@ use k8s_openapi::api::apps::v1 as apps;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::yaml::Document;
 
@@ -32,11 +32,16 @@ const OF_SERVER: [&str; 2] = [
     "deployment.kubernetes.io/revision",
 ];
 
+/// The label of a namespace with which Kubernetes keeps dangerous pods out.
+const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
+
 pub type Labels = BTreeMap<String, String>;
 
 /// In the order in which they are stored, so that a pod finds what it names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
+    Namespace,
+    ServiceAccount,
     Secret,
     ConfigMap,
     Service,
@@ -44,7 +49,9 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 6] = [
+        Self::Namespace,
+        Self::ServiceAccount,
         Self::Secret,
         Self::ConfigMap,
         Self::Service,
@@ -52,13 +59,15 @@ impl Kind {
     ];
 
     /// The name of the value in which an object is kept.
-    pub fn key(self, name: &str) -> String {
-        format!("{}/{name}", self.to_string().to_lowercase())
+    pub fn key(self, id: &str) -> String {
+        format!("{}/{id}", self.to_string().to_lowercase())
     }
 
     /// Whether all fields that Kubernetes knows have the right types.
     fn check_types(self, body: &Value) -> Checked {
         match self {
+            Self::Namespace => typed::<core::Namespace>(body).map(drop),
+            Self::ServiceAccount => typed::<core::ServiceAccount>(body).map(drop),
             Self::Secret => typed::<core::Secret>(body).map(drop),
             Self::ConfigMap => typed::<core::ConfigMap>(body).map(drop),
             Self::Service => typed::<core::Service>(body).map(drop),
@@ -149,21 +158,57 @@ pub fn typed<T: DeserializeOwned>(value: &Value) -> Checked<T> {
 #[derive(Debug)]
 pub struct Manifest {
     pub kind: Kind,
-    pub name: String,
+    pub id: String,
     pub body: Value,
     file: String,
     lines: yaml::Lines,
 }
 
 impl Manifest {
+    /// For a namespace that objects name, and no file has.
+    pub fn of_namespace(name: &str) -> Self {
+        Self {
+            kind: Kind::Namespace,
+            id: name.into(),
+            body: json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }),
+            file: format!("namespace/{name}"),
+            lines: yaml::Lines::default(),
+        }
+    }
+
     /// A message with file and line.
     pub fn locate(&self, fault: &Fault) -> String {
         self.lines.locate(&self.file, fault)
     }
 }
 
-/// None for a kind that is ignored.
-fn check(body: &mut Value, hints: &mut Vec<Fault>) -> Result<Option<(Kind, String)>, Vec<Fault>> {
+/// Puts an object into the namespace of the option `-n`.
+fn put_into(namespace: Option<&str>, kind: Kind, body: &mut Value) -> Checked {
+    let Some(Value::Object(metadata)) = body.get_mut("metadata") else {
+        return Ok(());
+    };
+    let said = metadata
+        .remove("namespace")
+        .filter(|said| !said.is_null() && *said != "");
+    if kind == Kind::Namespace {
+        return Ok(());
+    }
+    let chosen = said.or(namespace.map(Value::from)).unwrap_or_default();
+    demand(
+        namespace.is_none_or(|asked| chosen == asked),
+        "metadata.namespace",
+        "differs from that of the option -n",
+    )?;
+    metadata.insert("namespace".into(), chosen);
+    Ok(())
+}
+
+/// Returns kind and ID, or none for a kind that is ignored.
+fn check(
+    body: &mut Value,
+    namespace: Option<&str>,
+    hints: &mut Vec<Fault>,
+) -> Result<Option<(Kind, String)>, Vec<Fault>> {
     let said = body["kind"]
         .as_str()
         .or(body["resources"].is_array().then_some("Kustomization"))
@@ -181,10 +226,11 @@ fn check(body: &mut Value, hints: &mut Vec<Fault>) -> Result<Option<(Kind, Strin
         "a headless Service is not supported: remove this line",
     )
     .map_err(|f| vec![f])?;
+    put_into(namespace, kind, body).map_err(|f| vec![f])?;
     hints.extend(fields::filter(kind, body)?);
     data::unwrap_lines(kind, body);
     check_values(kind, body)
-        .map(|name| Some((kind, name)))
+        .map(|id| Some((kind, id)))
         .map_err(|f| vec![f])
 }
 
@@ -194,9 +240,21 @@ fn check_values(kind: Kind, body: &mut Value) -> Checked<String> {
     let metadata = typed::<Option<ObjectMeta>>(&body["metadata"])?.unwrap_or_default();
     let name = metadata.name.clone().unwrap_or_default();
     match kind {
-        Kind::Service => names::host(&name, "metadata.name")?,
+        Kind::Service | Kind::Namespace => names::host(&name, "metadata.name")?,
         _ => names::domain(&name, "metadata.name")?,
     }
+    let namespace = metadata.namespace.as_deref().unwrap_or(names::DEFAULT);
+    names::host(namespace, "metadata.namespace")?;
+    // The ID of a Service is a part of the path of a socket.
+    let (id, longest) = (
+        names::id(&name, namespace),
+        if kind == Kind::Service { 70 } else { 200 },
+    );
+    demand(
+        id.len() <= longest,
+        "metadata.name",
+        format!("name and namespace together have less than {longest} characters"),
+    )?;
     names::metadata(
         &metadata,
         if kind == Kind::Service {
@@ -206,11 +264,19 @@ fn check_values(kind: Kind, body: &mut Value) -> Checked<String> {
         },
     )?;
     match kind {
+        Kind::Namespace => demand(
+            body["metadata"]["labels"][ENFORCE]
+                .as_str()
+                .is_none_or(|level| level == "privileged"),
+            format!("metadata.labels.{ENFORCE}"),
+            "is not supported: pods are not checked against these standards",
+        )?,
+        Kind::ServiceAccount => {}
         Kind::Secret | Kind::ConfigMap => data::settle(kind, body)?,
         Kind::Service => service::settle(body)?,
         Kind::Deployment => deployment::settle(body)?,
     }
-    Ok(name)
+    Ok(id)
 }
 
 /// What files have. The messages name file and line.
@@ -222,7 +288,7 @@ pub struct Found {
 }
 
 impl Found {
-    pub fn read(&mut self, file: &str, bytes: &[u8]) {
+    pub fn read(&mut self, file: &str, bytes: &[u8], namespace: Option<&str>) {
         let documents = yaml::documents(bytes).unwrap_or_else(|(line, text)| {
             self.errors
                 .push(format!("{file}: line {line}: {text:.300}"));
@@ -230,16 +296,16 @@ impl Found {
         });
         for Document { mut body, lines } in documents {
             let mut hints = Vec::new();
-            let (checked, locate) = (check(&mut body, &mut hints), |fault| {
+            let (checked, locate) = (check(&mut body, namespace, &mut hints), |fault| {
                 lines.locate(file, fault)
             });
             self.warnings.extend(hints.iter().map(locate));
             self.errors
                 .extend(checked.as_ref().err().into_iter().flatten().map(locate));
-            if let Ok(Some((kind, name))) = checked {
+            if let Ok(Some((kind, id))) = checked {
                 self.objects.push(Manifest {
                     kind,
-                    name,
+                    id,
                     body,
                     file: file.into(),
                     lines,
@@ -250,7 +316,7 @@ impl Found {
 
     fn of(bytes: &[u8]) -> Self {
         let mut found = Self::default();
-        found.read("f", bytes);
+        found.read("f", bytes, None);
         found
     }
 }
@@ -262,9 +328,9 @@ impl Found {
 pub fn fuzz(bytes: &[u8]) {
     for one in Found::of(bytes).objects {
         assert!(
-            one.name
+            one.id
                 .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+                .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
         );
         let again = Found::of(as_yaml_flow(&one.body).as_bytes()).objects;
         assert_eq!(again[0].body, one.body);

@@ -18,7 +18,7 @@ use self::records::{NodeLabels, Object, Plan, Pod, Report, Revision, Routes, Sta
 use crate::manifest::deployment::Deployment;
 use crate::manifest::service::Service;
 use crate::manifest::template::Template;
-use crate::manifest::{Kind, Labels, names};
+use crate::manifest::{Kind, Labels, Manifest, names};
 
 pub const ROUTES: &str = "routes";
 
@@ -33,6 +33,7 @@ pub struct World {
     pub own: u32,
     pub has_quorum: bool,
     pub nodes: BTreeMap<u32, PodNode>,
+    /// This and the next four are by IDs.
     pub objects: BTreeMap<(Kind, String), Object>,
     pub deployments: BTreeMap<String, Deployment>,
     pub services: BTreeMap<String, Service>,
@@ -72,9 +73,15 @@ impl<'a> Replica<'a> {
         !self.pod.is_leaving && self.status.is_some_and(|status| status.is_available)
     }
 
+    pub fn namespace(&self) -> &'a str {
+        names::split(self.deployment).1
+    }
+
     pub fn is_in(&self, service: &Service) -> bool {
-        self.template()
-            .is_some_and(|template| names::matches(&service.selector, template.labels()))
+        self.namespace() == service.namespace
+            && self
+                .template()
+                .is_some_and(|template| names::matches(&service.selector, template.labels()))
     }
 }
 
@@ -101,6 +108,14 @@ impl World {
                 .with_context(|| format!("cannot read the value {PREFIX}{}", value.name))?;
             new.revisions.insert(value.name, value.revision);
         }
+        let oldest = new.objects.values().map(|one| one.created_ms).min();
+        new.objects
+            .entry((Kind::Namespace, names::DEFAULT.into()))
+            .or_insert(Object {
+                created_ms: oldest.unwrap_or_else(now_ms),
+                manifest: Manifest::of_namespace(names::DEFAULT).body,
+                revisions: Vec::new(),
+            });
         *self = new;
         Ok(())
     }
@@ -135,7 +150,7 @@ impl World {
     }
 
     pub fn put(&mut self, kind: Kind, name: &str, object: Object, bytes: usize) -> Result<()> {
-        names::domain(name, "name")?;
+        names::check_id(name)?;
         ensure!(
             object.revisions.is_empty() != (kind == Kind::Deployment),
             "it has wrong revisions"
@@ -149,7 +164,7 @@ impl World {
                 self.services
                     .insert(name.into(), Service::of(&object.manifest)?),
             ),
-            Kind::ConfigMap | Kind::Secret => {}
+            _ => {}
         }
         self.sizes.insert(kind.key(name), bytes);
         self.objects.insert((kind, name.into()), object);

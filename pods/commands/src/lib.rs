@@ -15,7 +15,7 @@ use clap::{Args, Subcommand, ValueEnum};
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum PodCommand {
-    /// Create or change the Deployments, Services, ConfigMaps and Secrets of Kubernetes manifests
+    /// Create or change the Deployments, Services and other objects of Kubernetes manifests
     Apply {
         /// A file, a directory of files, or - for standard input
         #[arg(short, long, required = true, value_name = "FILE")]
@@ -23,8 +23,11 @@ pub enum PodCommand {
         /// Change nothing. With client, only read the files
         #[arg(long, value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "server")]
         dry_run: Option<DryRun>,
+        /// The namespace of the objects that name none
+        #[arg(short, long)]
+        namespace: Option<String>,
     },
-    /// List pods, deployments, services, configmaps, secrets, nodes, or all
+    /// List pods, deployments, services, ingresses, pvc, configmaps, secrets, namespaces, nodes, or all
     Get {
         /// Which
         #[command(flatten)]
@@ -90,11 +93,11 @@ pub struct Which {
     /// Only those with these labels, such as app=web,tier!=test
     #[arg(short = 'l', long, value_name = "LABELS")]
     pub selector: Option<String>,
-    /// There is only one
-    #[arg(short, long, hide = true, value_parser = ["default"])]
+    /// Another namespace than default
+    #[arg(short, long)]
     pub namespace: Option<String>,
-    /// The same
-    #[arg(short = 'A', long, hide = true)]
+    /// Those of all namespaces
+    #[arg(short = 'A', long)]
     pub all_namespaces: bool,
 }
 
@@ -141,6 +144,9 @@ pub struct Logs {
     /// Only the last lines
     #[arg(long, value_name = "LINES", allow_negative_numbers = true)]
     pub tail: Option<i64>,
+    /// Another namespace than default
+    #[arg(short, long)]
+    pub namespace: Option<String>,
 }
 
 /// `ssictl rollout`.

@@ -10,10 +10,12 @@ use crate::machine::ask::{DONE, FAILED, Question};
 use crate::machine::{self, haproxy, images, journal};
 use crate::manifest::names;
 use crate::network::address::Interfaces;
+use crate::state::records::FORMAT;
 
 fn reply(question: &str) -> Result<Vec<u8>> {
     let answer = match serde_json::from_str(question)? {
         Question::Nothing => json!(()),
+        Question::Format => json!(FORMAT),
         Question::FindImage(name) => json!(images::find(&name)?),
         Question::PullImage(name) => json!(images::pull(&name)?),
         Question::ExportImage(id) => json!(images::export(id)?),
@@ -24,7 +26,7 @@ fn reply(question: &str) -> Result<Vec<u8>> {
             tail,
         } => json!(journal::page(&container, cursor, tail)?),
         Question::Traffic(service) => {
-            names::host(&service, "service")?;
+            names::check_id(&service)?;
             json!(haproxy::rows(&service)?)
         }
         Question::TakenAddresses(all) => json!(Interfaces::read()?.taken(&all)?),

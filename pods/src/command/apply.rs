@@ -2,20 +2,21 @@
 
 //! `ssictl apply`. All is checked before anything changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use unum_pod_commands::DryRun;
 
 use super::revise::{self, Finder};
 use super::select::{Type, must_be_administrator};
 use super::{amend, files, out, progress};
 use crate::control::{self, routes};
+use crate::machine::ask::Question;
 use crate::manifest::service::{self, Service};
-use crate::manifest::{Checked, Kind, Manifest, demand, deployment};
+use crate::manifest::{Checked, Kind, Manifest, demand, deployment, names};
 use crate::state::daemon::{Daemon, Exit};
-use crate::state::records::{Object, Revision, encode};
+use crate::state::records::{Object, Revision};
 use crate::state::{World, now_ms};
 
 fn add_revision(finder: &Finder, object: &mut Object) -> Checked {
@@ -80,7 +81,7 @@ fn keep_node_ports(world: &World, name: &str, object: &mut Object) -> Checked {
 fn updated(finder: &Finder, new: &Manifest) -> Checked<Object> {
     let mut object = finder
         .world
-        .object(new.kind, &new.name)
+        .object(new.kind, &new.id)
         .cloned()
         .unwrap_or(Object {
             created_ms: now_ms(),
@@ -96,7 +97,7 @@ fn updated(finder: &Finder, new: &Manifest) -> Checked<Object> {
         )?;
     }
     if new.kind == Kind::Service {
-        keep_node_ports(finder.world, &new.name, &mut object)?;
+        keep_node_ports(finder.world, &new.id, &mut object)?;
     }
     if new.kind == Kind::Deployment {
         demand(
@@ -142,21 +143,21 @@ fn check_wishes(world: &World, name: &str) -> Checked {
 }
 
 fn warnings(world: &World, new: &Manifest) -> Vec<String> {
-    match (new.kind, world.history(&new.name).last()) {
+    let (name, namespace) = names::split(&new.id);
+    match (new.kind, world.history(&new.id).last()) {
         (Kind::Service, _) => Vec::from_iter(
-            progress::why_no_address(world, &new.name)
-                .map(|why| format!("service/{} {why}", new.name)),
+            progress::why_no_address(world, &new.id).map(|why| format!("service/{name} {why}")),
         ),
         (Kind::Deployment, Some(present)) => {
-            let missing = present
-                .template
-                .references()
-                .into_iter()
-                .filter(|to| !to.is_optional && world.object(to.kind, to.name).is_none());
-            let mut all =
-                Vec::from_iter(missing.map(|to| {
-                    format!("the pods of {} wait for {}", new.name, to.kind.key(to.name))
-                }));
+            let missing = present.template.references().into_iter().filter(|to| {
+                !to.is_optional
+                    && world
+                        .object(to.kind, &names::id(to.name, namespace))
+                        .is_none()
+            });
+            let mut all = Vec::from_iter(
+                missing.map(|to| format!("the pods of {name} wait for {}", to.kind.key(to.name))),
+            );
             all.dedup();
             all
         }
@@ -183,7 +184,12 @@ fn write_all(
             Err(e) => {
                 let undone = written.iter().rev().all(|(key, revision, old)| {
                     daemon
-                        .write(key, Some(*revision), old.map(encode), Some("take back"))
+                        .write(
+                            key,
+                            Some(*revision),
+                            old.map(Object::encode),
+                            Some("take back"),
+                        )
                         .is_ok()
                 });
                 return Err(e.context(if undone {
@@ -193,6 +199,17 @@ fn write_all(
                 }));
             }
         }
+    }
+    Ok(())
+}
+
+/// A node that cannot read a value stops following the cluster. One that is down now starts no pods until it is upgraded.
+fn must_be_understood(daemon: &Daemon, world: &World) -> Result<()> {
+    for (node, answer) in Question::Format.ask_all::<u64>(daemon, world.living()) {
+        ensure!(
+            !answer.is_err_and(|e| e.to_string().contains("unknown variant")),
+            Exit::Refused.saying(format!("{} has an older release, which does not support all of these manifests: upgrade it first", world.name_of(node)))
+        );
     }
     Ok(())
 }
@@ -211,7 +228,7 @@ fn work_out<'a>(finder: &Finder, all: &'a [Manifest]) -> Result<Outcome<'a>> {
     for new in all {
         let refused = |fault| Exit::Refused.saying(new.locate(&fault));
         let (old, object) = (
-            before.object(new.kind, &new.name),
+            before.object(new.kind, &new.id),
             updated(finder, new).map_err(refused)?,
         );
         words.push(old.map_or("created", |old| {
@@ -223,15 +240,14 @@ fn work_out<'a>(finder: &Finder, all: &'a [Manifest]) -> Result<Outcome<'a>> {
         }));
         if old != Some(&object) {
             changes.insert(
-                (new.kind, &*new.name),
-                revise::admit(&mut after, new.kind, &new.name, object).map_err(refused)?,
+                (new.kind, &*new.id),
+                revise::admit(&mut after, new.kind, &new.id, object).map_err(refused)?,
             );
         }
     }
     after.routes = routes::next(&after);
     for new in all.iter().filter(|new| new.kind == Kind::Service) {
-        check_wishes(&after, &new.name)
-            .map_err(|fault| Exit::Refused.saying(new.locate(&fault)))?;
+        check_wishes(&after, &new.id).map_err(|fault| Exit::Refused.saying(new.locate(&fault)))?;
     }
     Ok(Outcome {
         after,
@@ -253,6 +269,12 @@ fn apply_all(
         changes,
         words,
     } = work_out(&Finder::new(Some(daemon), before), all)?;
+    if changes
+        .keys()
+        .any(|(kind, id)| after.object(*kind, id).is_some_and(|new| new.format() > 1))
+    {
+        must_be_understood(daemon, before)?;
+    }
     if !is_dry {
         write_all(daemon, before, changes)?;
         // The controller would do this too, but the next command should see the address.
@@ -264,13 +286,32 @@ fn apply_all(
     Ok(words)
 }
 
-pub fn apply(daemon: &Daemon, paths: &[PathBuf], dry_run: Option<DryRun>) -> Result<()> {
-    let found = files::read(paths)?;
-    let all = found.objects;
+pub fn apply(
+    daemon: &Daemon,
+    paths: &[PathBuf],
+    dry_run: Option<DryRun>,
+    namespace: Option<&str>,
+) -> Result<()> {
+    let found = files::read(paths, namespace)?;
+    let mut all = found.objects;
     found
         .warnings
         .iter()
         .for_each(|text| out::note(&format!("warning: {text}")));
+    if dry_run != Some(DryRun::Client) {
+        let (world, used) = (
+            daemon.read()?,
+            BTreeSet::from_iter(all.iter().map(|one| names::split(&one.id).1)),
+        );
+        let is_new = |name: &&str| {
+            world.object(Kind::Namespace, name).is_none()
+                && all
+                    .iter()
+                    .all(|one| (one.kind, &*one.id) != (Kind::Namespace, name))
+        };
+        let new = Vec::from_iter(used.into_iter().filter(is_new).map(Manifest::of_namespace));
+        all.splice(..0, new);
+    }
     let (words, end) = match dry_run {
         Some(DryRun::Client) => (
             work_out(&Finder::new(None, &World::default()), &all)?.words,
@@ -287,7 +328,7 @@ pub fn apply(daemon: &Daemon, paths: &[PathBuf], dry_run: Option<DryRun>) -> Res
         out::line(&format!(
             "{}/{} {word}{end}",
             Type::Of(one.kind).word(),
-            one.name
+            names::split(&one.id).0
         ))
     })
 }

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use unum_pod_commands::Which;
 
-use super::select::{DEPLOYMENT, Item, Selection, Type};
+use super::select::{DEPLOYMENT, Item, NAMESPACE, Selection, Type};
 use super::{amend, out};
 use crate::control;
+use crate::manifest::{Kind, names};
 use crate::state::World;
 use crate::state::daemon::{Daemon, Exit};
 use crate::state::records::encode;
@@ -44,6 +45,26 @@ fn delete_pod(daemon: &Daemon, world: &World, name: &str) -> Result<()> {
         .map(drop)
 }
 
+/// A namespace goes with all its objects, and after them.
+fn with_contents(world: &World, named: Vec<Item>) -> Result<Vec<Item>> {
+    let (namespaces, mut all): (Vec<_>, Vec<_>) =
+        named.into_iter().partition(|item| item.of == NAMESPACE);
+    for Item { name, .. } in &namespaces {
+        ensure!(
+            name != names::DEFAULT,
+            Exit::Refused.saying("the namespace default cannot be deleted")
+        );
+        all.retain(|item| item.namespace != *name);
+        let objects = Kind::ALL
+            .into_iter()
+            .rev()
+            .flat_map(|kind| Type::Of(kind).all(world));
+        all.extend(objects.filter(|item| item.namespace == *name));
+    }
+    all.extend(namespaces);
+    Ok(all)
+}
+
 impl Deletion {
     pub fn run(&self, daemon: &Daemon, which: &Which) -> Result<()> {
         let (selection, mut watch) = (Selection::parse(which)?, daemon.watch()?);
@@ -53,12 +74,9 @@ impl Deletion {
         );
         selection.must_be_permitted(daemon)?;
         let world = watch.wait()?;
-        let (items, missing) = selection.find(world);
-        let is_named = |of, name: &str| {
-            items
-                .iter()
-                .any(|item| (item.of, &*item.name) == (of, name))
-        };
+        let (named, missing) = selection.find(world);
+        let items = with_contents(world, named)?;
+        let is_named = |of, name: &str| items.iter().any(|item| (item.of, &*item.id) == (of, name));
         let ending = BTreeSet::from_iter(
             world
                 .replicas()
@@ -67,11 +85,11 @@ impl Deletion {
                 })
                 .map(|one| one.name),
         );
-        for Item { of, name, .. } in &items {
+        for Item { of, id, name, .. } in &items {
             match of {
                 Type::Pod => amend(daemon, |world| delete_pod(daemon, world, name))?,
                 Type::Of(kind) => daemon
-                    .write(&kind.key(name), None, None, Some("delete"))
+                    .write(&kind.key(id), None, None, Some("delete"))
                     .map(drop)?,
                 Type::Node => return Err(Exit::Usage.saying("`ssictl node remove` removes a node")),
             }

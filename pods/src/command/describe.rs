@@ -9,7 +9,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use unum_pod_commands::Which;
 
-use super::get::{NOTHING, labels};
+use super::get::labels;
 use super::out::{self, list};
 use super::progress::{self, Counts};
 use super::select::{DEPLOYMENT, Item, SERVICE, Selection, Type};
@@ -19,7 +19,7 @@ use crate::machine::haproxy::{BACKEND, FRONTEND, Row};
 use crate::manifest::deployment::Strategy;
 use crate::manifest::quantity::Amount;
 use crate::manifest::template::{self, Reference};
-use crate::manifest::{Kind, data, typed};
+use crate::manifest::{Kind, data, names, typed};
 use crate::state::World;
 use crate::state::daemon::Daemon;
 use crate::state::records::Revision;
@@ -183,7 +183,7 @@ impl Page<'_> {
         self.put("IP", list(replica.status.and_then(|status| status.ip)));
         self.put(
             "Controlled By",
-            format!("Deployment/{}", replica.deployment),
+            format!("Deployment/{}", names::split(replica.deployment).0),
         );
         self.put("Ready", if replica.is_ready() { "True" } else { "False" });
         self.put(
@@ -403,8 +403,8 @@ impl Page<'_> {
     }
 
     fn item(&mut self, item: &Item) {
-        let (name, shown) = (&item.name, shown::of(self.world, item).unwrap_or_default());
-        self.put("Name", name);
+        let (name, shown) = (&item.id, shown::of(self.world, item).unwrap_or_default());
+        self.put("Name", &item.name);
         for (title, field) in [
             ("Namespace", "namespace"),
             ("CreationTimestamp", "creationTimestamp"),
@@ -423,7 +423,8 @@ impl Page<'_> {
             Type::Node => self.node(name),
             DEPLOYMENT => self.deployment(name, &shown),
             SERVICE => self.service(name),
-            Type::Of(kind) => self.data(kind, &shown),
+            Type::Of(kind @ (Kind::ConfigMap | Kind::Secret)) => self.data(kind, &shown),
+            Type::Of(_) => None,
         };
         let warnings = warnings.unwrap_or_default();
         self.put("Events", if warnings.is_empty() { "<none>" } else { "" });
@@ -449,7 +450,7 @@ pub fn describe(daemon: &Daemon, which: &Which) -> Result<()> {
     );
     items.iter().for_each(|item| page.item(item));
     if page.lines.pop().is_none() && missing.is_ok() {
-        out::note(NOTHING);
+        out::note(&selection.nothing());
     }
     page.lines
         .iter()

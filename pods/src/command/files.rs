@@ -43,7 +43,7 @@ fn files_of(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(all)
 }
 
-pub fn read(paths: &[PathBuf]) -> Result<Found> {
+pub fn read(paths: &[PathBuf], namespace: Option<&str>) -> Result<Found> {
     let mut found = Found::default();
     let unreadable = |path: &Path| {
         format!(
@@ -61,13 +61,14 @@ pub fn read(paths: &[PathBuf]) -> Result<Found> {
             found.read(
                 &file.to_string_lossy(),
                 &contents(&file).with_context(|| unreadable(&file))?,
+                namespace,
             );
         }
     }
     let mut places = BTreeMap::new();
     for one in std::mem::take(&mut found.objects) {
         let at = *places
-            .entry(one.kind.key(&one.name))
+            .entry(one.kind.key(&one.id))
             .or_insert(found.objects.len());
         match found.objects.get_mut(at) {
             Some(earlier) if earlier.body == one.body => {}

@@ -8,13 +8,12 @@ use unum_pod_commands::{Format, Which};
 
 use super::out::{self, age, list};
 use super::progress::{self, Counts};
-use super::select::{DEPLOYMENT, Item, SERVICE, Selection, Type};
+use super::select::{DEPLOYMENT, Item, NAMESPACE, SERVICE, Selection, Type};
 use super::shown;
 use crate::manifest::{Kind, Labels, data, names, service, template, typed};
 use crate::state::World;
 use crate::state::daemon::Daemon;
 
-pub const NOTHING: &str = "No resources found in default namespace.";
 /// The columns after this one are only in a wide list.
 const AGE: &str = "AGE";
 
@@ -99,10 +98,19 @@ fn of_service(world: &World, name: &str) -> Option<Columns> {
 fn columns(world: &World, item: &Item) -> Option<Columns> {
     match item.of {
         Type::Pod => of_pod(world, &item.name),
-        DEPLOYMENT => of_deployment(world, &item.name),
-        SERVICE => of_service(world, &item.name),
+        DEPLOYMENT => of_deployment(world, &item.id),
+        SERVICE => of_service(world, &item.id),
+        Type::Of(kind @ (Kind::Namespace | Kind::ServiceAccount)) => {
+            let status = (kind == Kind::Namespace).then(|| ("STATUS", "Active".into()));
+            Some(
+                status
+                    .into_iter()
+                    .chain([(AGE, age(world.object(kind, &item.id)?.created_ms))])
+                    .collect(),
+            )
+        }
         Type::Of(kind) => {
-            let object = world.object(kind, &item.name)?;
+            let object = world.object(kind, &item.id)?;
             let of_secret = (kind == Kind::Secret).then(|| {
                 (
                     "TYPE",
@@ -141,6 +149,7 @@ pub struct Listing {
     pub output: Option<Format>,
     pub show_labels: bool,
     pub no_headers: bool,
+    pub all_namespaces: bool,
 }
 
 impl Listing {
@@ -153,6 +162,10 @@ impl Listing {
                 item.name.clone()
             },
         )];
+        // With only one namespace, scripts find the name in the first column.
+        if self.all_namespaces && item.of.has_namespace() && NAMESPACE.all(world).len() > 1 {
+            all.insert(0, ("NAMESPACE", item.namespace.clone()));
+        }
         all.extend(columns(world, item).into_iter().flatten());
         if let Some(last) = all
             .iter()
@@ -202,7 +215,7 @@ impl Listing {
                 .try_for_each(|item| out::line(&format!("{}/{}", item.of.word(), item.name))),
             _ => {
                 if items.is_empty() {
-                    out::note(NOTHING);
+                    out::note(&selection.nothing());
                 }
                 self.tables(
                     world,

@@ -28,8 +28,8 @@ impl Reader {
     fn of(world: &World, item: &Item, asked: &Logs) -> Result<Self> {
         let is_meant = |one: &Replica| match item.of {
             Type::Pod => one.name == item.name,
-            DEPLOYMENT => one.deployment == item.name,
-            SERVICE => one.is_in(&world.services[&item.name]),
+            DEPLOYMENT => one.deployment == item.id,
+            SERVICE => one.is_in(&world.services[&item.id]),
             _ => false,
         };
         let best = world
@@ -100,12 +100,13 @@ pub fn logs(daemon: &Daemon, mut asked: Logs) -> Result<()> {
         }
     });
     let world = daemon.read()?;
-    let (mut items, missing) = Selection::parse(&Which {
+    let selection = Selection::parse(&Which {
         words: vec![word],
         selector: asked.selector.clone(),
+        namespace: asked.namespace.clone(),
         ..Which::default()
-    })?
-    .find(&world);
+    })?;
+    let (mut items, missing) = selection.find(&world);
     missing?;
     items.retain(|item| {
         asked.selector.is_none()
@@ -114,7 +115,7 @@ pub fn logs(daemon: &Daemon, mut asked: Logs) -> Result<()> {
                 .is_some_and(|one| one.pod.node.is_some())
     });
     if items.is_empty() {
-        out::note(super::get::NOTHING);
+        out::note(&selection.nothing());
     }
     let mut readers = items
         .iter()

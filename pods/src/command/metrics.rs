@@ -8,6 +8,7 @@ use unum_api::pods::Metric;
 use super::out;
 use super::progress::Counts;
 use crate::machine::haproxy::{self, BACKEND, FRONTEND};
+use crate::manifest::names;
 use crate::state::daemon::Daemon;
 
 #[derive(Default)]
@@ -18,13 +19,15 @@ impl Metrics {
         let (name, is_counter) = name
             .strip_suffix("_total")
             .map_or((name, false), |name| (name, true));
-        let sample = (
-            labels
-                .iter()
-                .map(|(key, value)| ((*key).into(), (*value).into()))
-                .collect(),
-            value,
-        );
+        let mut all = Vec::new();
+        for (key, id) in labels {
+            let (name, namespace) = names::split(id);
+            all.push(((*key).into(), name.into()));
+            all.extend(
+                (namespace != names::DEFAULT).then(|| ("namespace".into(), namespace.into())),
+            );
+        }
+        let sample = (all, value);
         match self.0.iter_mut().find(|metric| metric.name == name) {
             Some(metric) => metric.samples.push(sample),
             None => self.0.push(Metric {

@@ -17,7 +17,7 @@ use crate::manifest::template::{self, Template};
 use crate::manifest::{Checked, Fault, Kind, demand};
 use crate::state::World;
 use crate::state::daemon::Daemon;
-use crate::state::records::{Image, Object, Revision, encode};
+use crate::state::records::{Image, Object, Revision};
 
 /// Of all Deployments.
 const MAX_REPLICAS: usize = 1000;
@@ -175,7 +175,7 @@ fn shorten(world: &World, name: &str, object: &mut Object) -> Checked {
         plan.pods.iter().any(|pod| pod.hash == *hash)
             || plan.stable.iter().any(|stable| stable.0 == *hash)
     };
-    while (object.revisions.len() > kept + 1 || encode(object).len() > MAX_VALUE_BYTES)
+    while (object.revisions.len() > kept + 1 || object.encode().len() > MAX_VALUE_BYTES)
         && let Some(at) = object
             .revisions
             .split_last()
@@ -191,7 +191,7 @@ pub fn admit(world: &mut World, kind: Kind, name: &str, mut object: Object) -> C
     if kind == Kind::Deployment {
         shorten(world, name, &mut object)?;
     }
-    let (value, it) = (encode(&object), "metadata.name");
+    let (value, it) = (object.encode(), "metadata.name");
     demand(
         value.len() <= MAX_VALUE_BYTES,
         it,
@@ -214,8 +214,7 @@ pub fn admit(world: &mut World, kind: Kind, name: &str, mut object: Object) -> C
         it,
         format!("a cluster has at most {MAX_SERVICES} Services"),
     )?;
-    let fits =
-        world.objects.len() <= MAX_OBJECTS && world.sizes.values().sum::<usize>() <= MAX_BYTES;
+    let fits = world.sizes.len() <= MAX_OBJECTS && world.sizes.values().sum::<usize>() <= MAX_BYTES;
     demand(
         fits,
         it,

@@ -12,7 +12,7 @@ use super::progress::{self, Counts};
 use super::revise::{self, Finder};
 use super::select::{DEPLOYMENT, Selection, must_be_administrator};
 use super::{amend, out};
-use crate::manifest::{Fault, Kind};
+use crate::manifest::{Fault, Kind, names};
 use crate::state::World;
 use crate::state::daemon::{Daemon, Exit};
 use crate::state::records::{Object, Revision};
@@ -29,7 +29,7 @@ fn deployments(daemon: &Daemon, which: &Which) -> Result<Vec<String>> {
         !items.is_empty(),
         Exit::NotFound.saying("that names no Deployment")
     );
-    Ok(items.into_iter().map(|item| item.name).collect())
+    Ok(items.into_iter().map(|item| item.id).collect())
 }
 
 fn refused(fault: Fault) -> anyhow::Error {
@@ -54,7 +54,11 @@ fn change_each(
                 .map_err(refused)?;
             daemon.write(&key, Some(world.revision_of(&key)), Some(value), Some(done))
         })?;
-        out::line(&format!("{}/{name} {done}", DEPLOYMENT.word()))?;
+        out::line(&format!(
+            "{}/{} {done}",
+            DEPLOYMENT.word(),
+            names::split(&name).0
+        ))?;
     }
     Ok(())
 }
@@ -112,7 +116,8 @@ pub fn history(daemon: &Daemon, which: &Which) -> Result<()> {
                 .iter()
                 .map(|one| vec![one.number.to_string(), out::list(&one.cause)]),
         );
-        out::line(&format!("{}/{name}", DEPLOYMENT.word())).and_then(|()| out::table(&rows))?;
+        out::line(&format!("{}/{}", DEPLOYMENT.word(), names::split(&name).0))
+            .and_then(|()| out::table(&rows))?;
     }
     Ok(())
 }
@@ -141,16 +146,17 @@ fn lack(
     }
 }
 
-fn follow(daemon: &Daemon, name: &str, until: Option<Instant>) -> Result<()> {
+fn follow(daemon: &Daemon, id: &str, until: Option<Instant>) -> Result<()> {
+    let name = names::split(id).0;
     let (mut watch, mut said, mut progressed) = (daemon.watch()?, BTreeSet::new(), Instant::now());
     loop {
         let world = watch.wait()?;
         let deadline = world
             .deployments
-            .get(name)
+            .get(id)
             .ok_or_else(|| DEPLOYMENT.not_found(name))?
             .deadline;
-        let Some(lack) = lack(Counts::of(world, name)) else {
+        let Some(lack) = lack(Counts::of(world, id)) else {
             return out::line(&format!("deployment \"{name}\" successfully rolled out"));
         };
         if said.insert(lack.clone()) {
@@ -161,7 +167,7 @@ fn follow(daemon: &Daemon, name: &str, until: Option<Instant>) -> Result<()> {
         }
         let is_late = until.is_some_and(|until| Instant::now() > until);
         if is_late || progressed.elapsed() > EXPLAIN_AFTER.min(deadline) {
-            progress::why_deployment_waits(world, name)
+            progress::why_deployment_waits(world, id)
                 .iter()
                 .filter(|why| said.insert((*why).clone()))
                 .for_each(|why| out::note(why));

@@ -19,6 +19,7 @@ pub enum Type {
 }
 
 pub const DEPLOYMENT: Type = Type::Of(Kind::Deployment);
+pub const NAMESPACE: Type = Type::Of(Kind::Namespace);
 pub const SERVICE: Type = Type::Of(Kind::Service);
 
 impl Type {
@@ -26,6 +27,8 @@ impl Type {
         let lower = word.to_lowercase();
         let name = lower.split('.').next().unwrap_or_default();
         Ok(match name.strip_suffix('s').unwrap_or(name) {
+            "n" | "namespace" => vec![NAMESPACE],
+            "sa" | "serviceaccount" => vec![Self::Of(Kind::ServiceAccount)],
             "all" => vec![Self::Pod, SERVICE, DEPLOYMENT],
             "po" | "pod" => vec![Self::Pod],
             "no" | "node" => vec![Self::Node],
@@ -33,7 +36,7 @@ impl Type {
             "svc" | "service" => vec![SERVICE],
             "cm" | "configmap" => vec![Self::Of(Kind::ConfigMap)],
             "secret" => vec![Self::Of(Kind::Secret)],
-            _ => return Err(Exit::Usage.saying(format!("there is no resource type \"{word}\", only pods, deployments, services, configmaps, secrets, nodes and all"))),
+            _ => return Err(Exit::Usage.saying(format!("there is no resource type \"{word}\", only pods, deployments, services, configmaps, secrets, serviceaccounts, namespaces, nodes and all"))),
         })
     }
 
@@ -43,6 +46,8 @@ impl Type {
             Self::Node => "node",
             DEPLOYMENT => "deployment.apps",
             SERVICE => "service",
+            NAMESPACE => "namespace",
+            Self::Of(Kind::ServiceAccount) => "serviceaccount",
             Self::Of(Kind::ConfigMap) => "configmap",
             Self::Of(Kind::Secret) => "secret",
         }
@@ -57,48 +62,56 @@ impl Type {
         Exit::NotFound.saying(format!("{plural} \"{name}\" not found"))
     }
 
-    fn all(self, world: &World) -> Vec<Item> {
-        let item = |name, labels| Item {
+    pub fn has_namespace(self) -> bool {
+        ![Self::Node, NAMESPACE].contains(&self)
+    }
+
+    /// Those of all namespaces.
+    pub fn all(self, world: &World) -> Vec<Item> {
+        let item = |id: &str, (name, namespace): (&str, &str), labels| Item {
             of: self,
-            name,
+            id: id.into(),
+            name: name.into(),
+            namespace: namespace.into(),
             labels,
         };
         let mut all: Vec<_> = match self {
             Self::Pod => world
                 .replicas()
                 .map(|one| {
+                    let labels = one.template().map(|it| it.labels().clone());
                     item(
-                        one.name.clone(),
-                        one.template()
-                            .map(|it| it.labels().clone())
-                            .unwrap_or_default(),
+                        &one.name,
+                        (&one.name, one.namespace()),
+                        labels.unwrap_or_default(),
                     )
                 })
                 .collect(),
             Self::Node => world
                 .nodes
                 .values()
-                .map(|one| item(one.name.clone(), world.labels_of(one.node)))
+                .map(|one| item(&one.name, (&one.name, ""), world.labels_of(one.node)))
                 .collect(),
             Self::Of(kind) => {
                 let all = world.objects.iter().filter(|one| one.0.0 == kind);
-                all.map(|((_, name), one)| {
-                    item(
-                        name.clone(),
-                        typed(&one.manifest["metadata"]["labels"]).unwrap_or_default(),
-                    )
+                all.map(|((_, id), one)| {
+                    let labels = typed(&one.manifest["metadata"]["labels"]);
+                    item(id, names::split(id), labels.unwrap_or_default())
                 })
                 .collect()
             }
         };
-        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
         all
     }
 }
 
 pub struct Item {
     pub of: Type,
+    /// Of a pod or a node, its name.
+    pub id: String,
     pub name: String,
+    pub namespace: String,
     pub labels: Labels,
 }
 
@@ -139,8 +152,11 @@ impl Condition {
 }
 
 pub struct Selection {
-    /// Without a name, all of that type.
+    /// Without a name, all of that type. Files give IDs.
     pub wanted: Vec<(Type, Option<String>)>,
+    is_of_files: bool,
+    /// None for all.
+    pub namespace: Option<String>,
     conditions: Vec<Condition>,
 }
 
@@ -149,10 +165,10 @@ impl Selection {
         let mut wanted = Vec::new();
         match which.words.split_first() {
             None => wanted.extend(
-                files::read(&which.filename)?
+                files::read(&which.filename, which.namespace.as_deref())?
                     .objects
                     .into_iter()
-                    .map(|one| (Type::Of(one.kind), Some(one.name))),
+                    .map(|one| (Type::Of(one.kind), Some(one.id))),
             ),
             Some((first, _)) if first.contains('/') => {
                 for word in &which.words {
@@ -184,6 +200,9 @@ impl Selection {
         }
         Ok(Self {
             wanted,
+            is_of_files: which.words.is_empty(),
+            namespace: (!which.all_namespaces)
+                .then(|| which.namespace.clone().unwrap_or(names::DEFAULT.into())),
             conditions: which
                 .selector
                 .iter()
@@ -195,6 +214,15 @@ impl Selection {
 
     pub fn takes_all(&self) -> bool {
         self.conditions.is_empty() && self.wanted.iter().any(|one| one.1.is_none())
+    }
+
+    /// What is said if it finds nothing.
+    pub fn nothing(&self) -> String {
+        let place = self
+            .namespace
+            .as_ref()
+            .map(|name| format!(" in {name} namespace."));
+        format!("No resources found{}", place.unwrap_or_default())
     }
 
     /// To other users, there would seem to be no Secrets.
@@ -214,9 +242,16 @@ impl Selection {
         let (mut found, mut result) = (Vec::new(), Ok(()));
         for (of, name) in &self.wanted {
             let mut all = of.all(world);
-            all.retain(|one| name.iter().all(|name| *name == one.name));
+            all.retain(|one| match self.is_of_files {
+                true => name.as_ref() == Some(&one.id),
+                false => {
+                    name.iter().all(|name| *name == one.name)
+                        && (!of.has_namespace()
+                            || self.namespace.iter().all(|asked| *asked == one.namespace))
+                }
+            });
             if let Some(name) = name.as_ref().filter(|_| all.is_empty()) {
-                result = result.and(Err(of.not_found(name)));
+                result = result.and(Err(of.not_found(names::split(name).0)));
             }
             found.extend(all.into_iter().filter(|one| {
                 self.conditions

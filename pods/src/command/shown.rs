@@ -71,7 +71,7 @@ fn object(world: &World, kind: Kind, name: &str) -> Option<Value> {
 pub fn of(world: &World, item: &Item) -> Option<Value> {
     let mut all = match item.of {
         Type::Pod => pod(world, &world.pod_named(&item.name)?),
-        Type::Of(kind) => object(world, kind, &item.name)?,
+        Type::Of(kind) => object(world, kind, &item.id)?,
         Type::Node => {
             let node = world.node_named(&item.name)?;
             let status = json!({ "conditions": condition("Ready", node.since.is_some(), None), "addresses": [{ "type": "InternalIP", "address": node.address }] });
@@ -82,8 +82,8 @@ pub fn of(world: &World, item: &Item) -> Option<Value> {
         .entry("apiVersion")
         .or_insert("v1".into());
     all["metadata"]["name"] = item.name.clone().into();
-    if item.of != Type::Node {
-        all["metadata"]["namespace"] = "default".into();
+    if item.of.has_namespace() {
+        all["metadata"]["namespace"] = item.namespace.clone().into();
     }
     Some(all)
 }

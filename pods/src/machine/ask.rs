@@ -24,6 +24,8 @@ pub const PART_BYTES: usize = 128 << 10;
 #[serde(rename_all = "kebab-case")]
 pub enum Question {
     Nothing,
+    /// The newest format of values that the node reads.
+    Format,
     FindImage(String),
     PullImage(String),
     /// So that its parts can be read.

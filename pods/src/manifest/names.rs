@@ -8,6 +8,8 @@ use super::{Checked, Fault, Labels, demand};
 
 /// The label of a pod or a node that gives a pod's share of connections.
 pub const WEIGHT: &str = "unum.io/weight";
+/// The namespace of an object that names none.
+pub const DEFAULT: &str = "default";
 const OURS: &str = "unum.io/";
 
 fn is_word(text: &str, longest: usize, inside: &str) -> bool {
@@ -36,6 +38,24 @@ pub fn host(text: &str, path: &str) -> Checked {
 
 pub fn domain(text: &str, path: &str) -> Checked {
     lower(text, 200, "-.", path)
+}
+
+/// An ID tells the objects of one kind apart: `NAME_NAMESPACE`, or in the default namespace only the name.
+pub fn id(name: &str, namespace: &str) -> String {
+    match namespace {
+        DEFAULT => name.into(),
+        _ => format!("{name}_{namespace}"),
+    }
+}
+
+/// The name and the namespace in an ID.
+pub fn split(id: &str) -> (&str, &str) {
+    id.split_once('_').unwrap_or((id, DEFAULT))
+}
+
+pub fn check_id(id: &str) -> Checked {
+    let (name, namespace) = split(id);
+    domain(name, "metadata.name").and(host(namespace, "metadata.namespace"))
 }
 
 pub fn label(key: &str, value: &str) -> Checked {

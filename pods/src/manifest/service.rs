@@ -44,6 +44,7 @@ pub struct Port {
 
 #[derive(Clone, Debug)]
 pub struct Service {
+    pub namespace: String,
     pub kind: Type,
     pub selector: Labels,
     pub ports: Vec<Port>,
@@ -178,6 +179,7 @@ impl Service {
             ("resources", Balance::Resources),
         ];
         Ok(Self {
+            namespace: said.metadata.namespace.unwrap_or(names::DEFAULT.into()),
             kind,
             selector: spec.selector.ok_or_else(|| {
                 Fault::at("spec.selector", "a Service without one is not supported")

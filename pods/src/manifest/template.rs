@@ -154,6 +154,12 @@ impl Template {
             .find_map(|container| port(container, said))
     }
 
+    pub fn account(&self) -> &str {
+        let said = self.spec.service_account_name.as_ref();
+        said.or(self.spec.service_account.as_ref())
+            .map_or(names::DEFAULT, |name| name)
+    }
+
     pub fn grace(&self) -> Duration {
         Duration::from_secs(
             self.spec
@@ -453,6 +459,7 @@ fn check_volume(volume: &Volume) -> Checked {
 pub(super) fn settle(template: &mut Template) -> Checked {
     let (spec, mut volumes, mut containers) = (&template.spec, BTreeSet::new(), BTreeSet::new());
     names::metadata(&template.metadata, &[])?;
+    names::domain(template.account(), "spec.serviceAccountName")?;
     names::labels(spec.node_selector.as_ref(), "spec.nodeSelector")?;
     spec.hostname
         .iter()

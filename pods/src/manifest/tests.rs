@@ -171,9 +171,9 @@ fn a_mistake_is_named_with_its_line() {
         ),
         (
             "distributed-service",
-            "a\n  namespace: shop",
+            "a\n  namespace: a_b",
             34,
-            "only default",
+            "metadata.namespace: a name has",
         ),
         (
             "distributed-service",

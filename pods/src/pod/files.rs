@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::Volume;
 use super::Place;
 use super::order::Order;
 use crate::machine::{make_dir, names_in};
+use crate::manifest::names;
 use crate::manifest::template::Reference;
 
 /// Of the lines that containers add to `/etc/hosts`, so much is kept.
@@ -128,10 +129,22 @@ fn write_hosts(place: Place, order: &Order, ip: Ipv4Addr) -> Result<()> {
         );
     }
     let mut services = String::new();
-    for (name, (address, _)) in &order.services {
-        services += &format!(
-            "{address} {name}.default.svc.cluster.local {name}.default.svc {name}.default {name}\n"
+    let near = order
+        .services
+        .iter()
+        .map(|(name, to)| ((&**name, order.namespace()), &to.0));
+    for ((name, namespace), address) in
+        near.chain(order.others.iter().map(|(id, to)| (names::split(id), to)))
+    {
+        let (long, short) = (
+            format!("{name}.{namespace}"),
+            if namespace == order.namespace() {
+                name
+            } else {
+                ""
+            },
         );
+        services += &format!("{address} {long}.svc.cluster.local {long}.svc {long} {short}\n");
     }
     let (record, ours) = (place.lib().join("etc.hosts.ours"), text.clone() + &services);
     let before = fs::read_to_string(&record).unwrap_or_default();

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::Place;
 use crate::machine::{make_dir, replace};
 use crate::manifest::data::{self, Data};
+use crate::manifest::names;
 use crate::manifest::service::MAX_PORTS;
 use crate::manifest::template::Reference;
 use crate::state::records::{Revision, decode, encode};
@@ -34,8 +35,13 @@ pub struct Order {
     pub node_address: String,
     /// The ConfigMaps and Secrets that it names, by their keys.
     pub data: BTreeMap<String, Data>,
-    /// The address and the first port of each.
+    /// The address and the first port of each in its namespace, by their names.
     pub services: BTreeMap<String, (Ipv4Addr, u16)>,
+    /// The addresses of the other Services, by their IDs. They get no variables.
+    #[serde(default)]
+    pub others: BTreeMap<String, Ipv4Addr>,
+    /// None for the default one.
+    pub namespace: Option<String>,
     /// As in its status.
     pub ports: BTreeMap<u16, u16>,
     pub must_end: bool,
@@ -62,10 +68,18 @@ impl Order {
             .get(replica.deployment)
             .map(|one| one.min_ready)
             .unwrap_or_default();
+        let namespace = replica.namespace();
+        self.namespace = (namespace != names::DEFAULT).then(|| namespace.into());
         let found = |to: Reference| {
             Some((
                 to.kind.key(to.name),
-                data::of(to.kind, &world.object(to.kind, to.name)?.manifest).ok()?,
+                data::of(
+                    to.kind,
+                    &world
+                        .object(to.kind, &names::id(to.name, namespace))?
+                        .manifest,
+                )
+                .ok()?,
             ))
         };
         self.data = template
@@ -73,18 +87,20 @@ impl Order {
             .into_iter()
             .filter_map(found)
             .collect();
-        let all = world.services.iter();
-        self.services = all
-            .filter_map(|(name, service)| {
-                Some((
-                    name.clone(),
-                    (
-                        world.routes.get(name)?.cluster_ip(),
-                        service.ports.first()?.number,
-                    ),
-                ))
-            })
-            .collect();
+        (self.services, self.others) = Default::default();
+        for (id, service) in &world.services {
+            let Some((route, first)) = world.routes.get(id).zip(service.ports.first()) else {
+                continue;
+            };
+            if service.namespace == namespace {
+                self.services.insert(
+                    names::split(id).0.into(),
+                    (route.cluster_ip(), first.number),
+                );
+            } else {
+                self.others.insert(id.clone(), route.cluster_ip());
+            }
+        }
         let used = world
             .services
             .values()
@@ -100,6 +116,10 @@ impl Order {
                 self.ports.entry(port).or_insert(free);
             }
         }
+    }
+
+    pub fn namespace(&self) -> &str {
+        self.namespace.as_deref().unwrap_or(names::DEFAULT)
     }
 
     pub fn data(&self, of: &Reference) -> Result<&Data> {

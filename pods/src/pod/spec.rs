@@ -95,7 +95,8 @@ fn environment(
                 .map(|bytes| text(key, bytes))
                 .transpose()?,
             (_, Some("metadata.name")) => Some(place.0.into()),
-            (_, Some("metadata.namespace")) => Some("default".into()),
+            (_, Some("metadata.namespace")) => Some(order.namespace().into()),
+            (_, Some("spec.serviceAccountName")) => Some(order.revision.template.account().into()),
             (_, Some("spec.nodeName")) => Some(order.node_name.clone()),
             (_, Some("status.hostIP")) => Some(order.node_address.clone()),
             (_, Some("status.podIP")) => Some(ip.to_string()),

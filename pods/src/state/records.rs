@@ -12,35 +12,61 @@ use serde_json::{Value, json};
 use unum_api::hash::Hash;
 
 use crate::manifest::template::Template;
-use crate::manifest::{Labels, typed};
+use crate::manifest::{Labels, names, typed};
 
-const FORMAT: u64 = 1;
+/// The newest format. A value has it only if a node that knows only the first one would get it wrong.
+pub const FORMAT: u64 = 2;
+/// What Deployments and Services have only in the second format, as it stands in their JSON.
+const SECOND: [&str; 1] = [r#""spec.serviceAccountName""#];
 /// The length of the random end of a pod's name.
 pub const ID_CHARS: usize = 5;
 /// Each node has these addresses, and no packet with one leaves it.
 pub const CLUSTER_IPS: &str = "169.254.198.0/24";
 
 pub fn encode(record: &impl Serialize) -> Vec<u8> {
-    json!({ "format": FORMAT, "is": record }).to_string().into()
+    encode_as(1, record)
+}
+
+pub fn encode_as(format: u64, record: &impl Serialize) -> Vec<u8> {
+    json!({ "format": format, "is": record }).to_string().into()
 }
 
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let all: Value = serde_json::from_slice(bytes)?;
     ensure!(
-        all["format"] == FORMAT,
+        matches!(all["format"].as_u64(), Some(1..=FORMAT)),
         "it has the format {}: upgrade this node",
         all["format"]
     );
     Ok(typed(&all["is"])?)
 }
 
-/// `KIND/NAME`, which commands write.
+/// `KIND/ID`, which commands write.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct Object {
     pub created_ms: u64,
     pub manifest: Value,
     /// Of a Deployment. The last is the present one.
     pub revisions: Vec<Revision>,
+}
+
+impl Object {
+    pub fn format(&self) -> u64 {
+        let is_first = match self.manifest["kind"].as_str() {
+            _ if self.manifest["metadata"]["namespace"].is_string() => false,
+            Some("ConfigMap" | "Secret") => true,
+            Some("Deployment" | "Service") => {
+                let text = json!(self).to_string();
+                !SECOND.iter().any(|word| text.contains(word))
+            }
+            _ => false,
+        };
+        if is_first { 1 } else { 2 }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        encode_as(self.format(), self)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
@@ -87,9 +113,14 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// It is a host name, so it has at most 63 characters.
+    /// It is a host name, so it has at most 63 characters. Its random parts make it unique among all namespaces.
     pub fn name(&self, deployment: &str) -> String {
-        format!("{deployment:.46}-{}-{}", self.hash, self.id)
+        format!(
+            "{:.46}-{}-{}",
+            names::split(deployment).0,
+            self.hash,
+            self.id
+        )
     }
 }
 

@@ -51,6 +51,12 @@ fn format_1_opens_and_needs_no_change() {
         b"sesame"
     );
     assert_eq!(crate::control::routes::next(&world), world.routes);
+    assert!(world.sizes.keys().all(|key| {
+        world
+            .objects
+            .iter()
+            .any(|((kind, id), one)| kind.key(id) == *key && one.format() == 1)
+    }));
     let order: Order = decode(include_bytes!("recorded/order-1.json")).unwrap();
     let (mut now, replica) = (order.clone(), world.replicas().next().unwrap());
     now.update(&world, &replica, replica.revision.unwrap());
@@ -63,7 +69,7 @@ fn a_later_format_ends_no_pod() {
     world.update(reply(VALUES)).unwrap();
     let refusal = world
         .update(reply(
-            &VALUES.replace("app {\"format\":1", "app {\"format\":2"),
+            &VALUES.replace("app {\"format\":1", "app {\"format\":3"),
         ))
         .unwrap_err();
     assert!(format!("{refusal:#}").contains("upgrade this node"));
