@@ -12,6 +12,7 @@ use std::thread::{self, sleep};
 use std::time::Duration;
 
 use anyhow::Result;
+use rustix::fs::statvfs;
 use unum_api::pods::AGENT;
 
 use self::pods::Pods;
@@ -223,6 +224,8 @@ impl Node {
                 .is_none()
                 .then(|| "has no IPv4 address".into())
         });
+        let disk = statvfs(LIB).or_else(|_| statvfs("/var/lib"));
+        self.report.disk_bytes = disk.map_or(0, |disk| disk.f_blocks * disk.f_frsize);
         let mut result = self.pods.follow(world, is_new);
         self.report.pods = self.pods.statuses();
         if self.report.lack.is_some() {

@@ -6,6 +6,7 @@ pub mod data;
 pub mod deployment;
 mod fields;
 pub mod names;
+mod probe;
 pub mod quantity;
 pub mod service;
 pub mod template;

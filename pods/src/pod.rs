@@ -8,6 +8,7 @@ mod files;
 pub mod order;
 mod probe;
 pub mod run;
+mod scratch;
 mod spec;
 
 use std::fs;
@@ -63,6 +64,7 @@ impl Place<'_> {
                     "podman", "pod", "rm", "--force", "--ignore", "--time=0", self.0,
                 ],
             )?;
+            scratch::unmount(self)?;
             fs::remove_dir_all(self.lib())?;
         }
         let mut marks = names_in(SLICES)

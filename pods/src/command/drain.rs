@@ -14,7 +14,7 @@ use unum_api::pods::Evicted;
 use super::{out, progress};
 use crate::control;
 use crate::machine::haproxy::{self, FRONTEND};
-use crate::manifest::template::{Reference, Template};
+use crate::manifest::template::{Template, is_empty_dir};
 use crate::state::World;
 use crate::state::daemon::Daemon;
 
@@ -138,9 +138,10 @@ fn losses(template: &Template, mounts: &[Mounted]) -> Vec<String> {
     };
     let volumes = template.spec.volumes.iter().flatten();
     volumes
-        .filter(|volume| Reference::of_volume(volume).is_none())
         .filter_map(|volume| match &volume.host_path {
-            None => Some(format!("its emptyDir {} is deleted", volume.name)),
+            None => {
+                is_empty_dir(volume).then(|| format!("its emptyDir {} is deleted", volume.name))
+            }
             Some(to) => (is_written(&volume.name) && is_local_data(to.path.as_ref(), mounts))
                 .then(|| format!("its hostPath {} is left behind", to.path)),
         })

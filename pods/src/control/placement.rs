@@ -106,6 +106,11 @@ impl<'a> Room<'a> {
                 "has insufficient memory for {}Mi: {less}",
                 wanted.bytes >> 20
             )
+        } else if wanted.disk_bytes > 0 && all.disk_bytes > world.reports[&node.node].disk_bytes {
+            format!(
+                "has insufficient ephemeral-storage for {}Mi: {less}",
+                wanted.disk_bytes >> 20
+            )
         } else if wanted.bytes > node.available_bytes + self.freed(node.node, taken) {
             format!(
                 "has less than {}Mi of free memory: see `ssictl top`",

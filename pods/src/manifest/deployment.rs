@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::Value;
 
 use super::template::{self, Template};
-use super::{Checked, Fault, demand, each, names, typed};
+use super::{Checked, Fault, demand, each, names, probe, typed};
 
 const MAX_REPLICAS: usize = 200;
 
@@ -116,7 +116,9 @@ pub fn template(body: &Value) -> Checked<Template> {
 pub(super) fn settle(body: &mut Value) -> Checked {
     Deployment::of(body)?;
     let (selector, mut template) = (spec(body)?.selector, template(body)?);
-    template::settle(&mut template).map_err(|f| f.under("spec.template"))?;
+    template::settle(&mut template)
+        .and_then(|()| probe::check(&template))
+        .map_err(|f| f.under("spec.template"))?;
     let (labels, unmatched) = (
         template.labels(),
         "does not match the labels of the template",

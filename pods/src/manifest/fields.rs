@@ -164,7 +164,7 @@ impl Walk {
                 })?;
                 return Ok((sign, found) != ("=", 0));
             }
-            (None, Value::Number(number)) if name == "Quantities" => {
+            (None, Value::Number(number)) if name == "Quantities" || name == "EmptyDir" => {
                 *value = number.to_string().into()
             }
             (None, Value::Object(texts)) => texts

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::iter::Sum;
 use std::ops::Add;
 
-use k8s_openapi::api::core::v1::{Container, PodSpec};
+use k8s_openapi::api::core::v1::{Container, PodSpec, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::{Checked, Fault};
@@ -51,11 +51,22 @@ fn parse(text: &str, times: u128) -> Option<u64> {
     .filter(|all| *all <= MOST)
 }
 
+/// Of an `emptyDir`; 0 if it has none.
+pub fn size_limit(volume: &Volume) -> Checked<u64> {
+    let said = volume
+        .empty_dir
+        .as_ref()
+        .and_then(|it| it.size_limit.as_ref());
+    said.map_or(Some(0), |text| parse(&text.0, 1))
+        .ok_or_else(|| Fault::at("emptyDir.sizeLimit", "is no amount such as 512Mi or 2G"))
+}
+
 /// 0 where nothing is said.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
     pub millicpus: u64,
     pub bytes: u64,
+    pub disk_bytes: u64,
 }
 
 impl Amount {
@@ -74,6 +85,7 @@ impl Amount {
         Ok(Self {
             millicpus: one("cpu", 1000, otherwise.millicpus, "2 or 500m")?,
             bytes: one("memory", 1, otherwise.bytes, "512Mi or 2G")?,
+            disk_bytes: one("ephemeral-storage", 1, otherwise.disk_bytes, "512Mi or 2G")?,
         })
     }
 
@@ -104,6 +116,7 @@ impl Amount {
         let larger = |a: Self, b: Self| Self {
             millicpus: a.millicpus.max(b.millicpus),
             bytes: a.bytes.max(b.bytes),
+            disk_bytes: a.disk_bytes.max(b.disk_bytes),
         };
         pod.init_containers
             .iter()
@@ -120,6 +133,7 @@ impl Add for Amount {
         Self {
             millicpus: self.millicpus + other.millicpus,
             bytes: self.bytes + other.bytes,
+            disk_bytes: self.disk_bytes + other.disk_bytes,
         }
     }
 }

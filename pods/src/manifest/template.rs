@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::quantity::Amount;
+use super::quantity::{Amount, size_limit};
 use super::{Checked, Kind, Labels, demand, each, fields, names};
 
 const MAX_CONTAINERS: usize = 16;
@@ -217,69 +217,8 @@ pub fn default_pull_policy(image: &str) -> &'static str {
     }
 }
 
-fn how_many<const N: usize>(given: [bool; N]) -> usize {
+pub(super) fn how_many<const N: usize>(given: [bool; N]) -> usize {
     given.into_iter().filter(|is| *is).count()
-}
-
-fn check_probe(container: &Container, probe: &Probe) -> Checked {
-    demand(
-        how_many([
-            probe.exec.is_some(),
-            probe.http_get.is_some(),
-            probe.tcp_socket.is_some(),
-        ]) == 1,
-        "",
-        "needs one of exec, httpGet and tcpSocket",
-    )?;
-    let numbers = [
-        probe.failure_threshold,
-        probe.initial_delay_seconds,
-        probe.period_seconds,
-        probe.success_threshold,
-        probe.timeout_seconds,
-    ];
-    demand(
-        numbers.iter().flatten().all(|number| *number >= 0),
-        "",
-        "has a negative number",
-    )?;
-    let unknown = "must be a number from 1 to 65535, or the name of a port of this container";
-    demand(
-        probe
-            .tcp_socket
-            .iter()
-            .all(|to| port(container, &to.port).is_some()),
-        "tcpSocket.port",
-        unknown,
-    )?;
-    let Some(get) = &probe.http_get else {
-        return Ok(());
-    };
-    demand(
-        port(container, &get.port).is_some(),
-        "httpGet.port",
-        unknown,
-    )?;
-    demand(
-        get.path
-            .iter()
-            .flat_map(|path| path.chars())
-            .all(|c| c.is_ascii_graphic()),
-        "httpGet.path",
-        "write blanks and other special characters as in a URL",
-    )?;
-    each("httpGet.httpHeaders", &get.http_headers, |header| {
-        let is_name = !header.name.is_empty()
-            && header
-                .name
-                .chars()
-                .all(|c| c.is_ascii_graphic() && c != ':');
-        demand(
-            is_name && !header.value.contains(char::is_control),
-            "",
-            "is no header of HTTP",
-        )
-    })
 }
 
 fn check_variable(variable: &EnvVar) -> Checked {
@@ -337,7 +276,8 @@ fn check_container(
     )?;
     demand(
         !(1..request.bytes).contains(&limit.bytes)
-            && !(1..request.millicpus).contains(&limit.millicpus),
+            && !(1..request.millicpus).contains(&limit.millicpus)
+            && !(1..request.disk_bytes).contains(&limit.disk_bytes),
         "resources.requests",
         "is more than the limit",
     )?;
@@ -375,9 +315,6 @@ fn check_container(
             .iter()
             .try_for_each(|path| names::relative(path, "subPath"))
     })?;
-    for (field, probe) in probes(container) {
-        check_probe(container, probe).map_err(|f| f.under(field))?;
-    }
     if let Some(hook) = container
         .lifecycle
         .as_ref()
@@ -418,14 +355,27 @@ pub fn probes(container: &Container) -> impl Iterator<Item = (&'static str, &Pro
         .filter_map(|(field, probe)| Some((field, probe.as_ref()?)))
 }
 
-/// One without a source is an `emptyDir`.
+/// One without a source is an `emptyDir` too.
+pub fn is_empty_dir(volume: &Volume) -> bool {
+    volume.host_path.is_none() && Reference::of_volume(volume).is_none()
+}
+
+pub fn is_in_memory(volume: &Volume) -> bool {
+    volume
+        .empty_dir
+        .as_ref()
+        .is_some_and(|it| it.medium.is_some())
+}
+
 fn check_volume(volume: &Volume) -> Checked {
     names::host(&volume.name, "name")?;
+    size_limit(volume)?;
     demand(
         how_many([
             volume.config_map.is_some(),
             volume.secret.is_some(),
             volume.host_path.is_some(),
+            volume.empty_dir.is_some(),
         ]) <= 1,
         "",
         "has more than one source",

@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Volume;
 
-use super::Place;
 use super::order::Order;
+use super::{Place, scratch};
 use crate::machine::{make_dir, names_in};
 use crate::manifest::names;
-use crate::manifest::template::Reference;
+use crate::manifest::template::{self, Reference};
 
 /// Of the lines that containers add to `/etc/hosts`, so much is kept.
 const MAX_HOSTS_BYTES: u64 = 1 << 20;
@@ -76,6 +76,9 @@ pub fn prepare(place: Place, order: &Order) -> Result<()> {
             source(place, volume),
             Reference::of_volume(volume).is_some(),
         );
+        if template::is_in_memory(volume) {
+            scratch::mount(&make_dir(&path)?, &template.spec, volume)?;
+        }
         match volume.host_path.as_ref().map(|to| to.type_.as_deref()) {
             None => give(
                 &make_dir(&path)?,

@@ -5,19 +5,63 @@
 use std::fs;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::{Container, ExecAction, HTTPGetAction, Probe};
+use k8s_openapi::api::core::v1::{Container, ExecAction, GRPCAction, HTTPGetAction, Probe};
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::order::Order;
 use crate::machine;
 use crate::manifest::template;
 
 /// So much of an answer is read, because servers complain of a client that does not.
 const READ_BYTES: u64 = 64 << 10;
-/// Added to the time of a command, for podman itself.
-const PODMAN_TAKES: Duration = Duration::from_secs(10);
+/// Added to the time of a command, for podman or curl itself.
+const START_TAKES: Duration = Duration::from_secs(10);
+
+/// A message of gRPC: its length, and a `HealthCheckResponse` with the status `SERVING`.
+const SERVING: &str = "\0\0\0\0\x02\x08\x01";
+
+/// The node's curl speaks TLS and HTTP/2 for probes. Without it, a sound container would be taken for dead.
+pub fn must_have_curl(order: &Order) -> Result<()> {
+    let mut all = order
+        .revision
+        .template
+        .spec
+        .containers
+        .iter()
+        .flat_map(template::probes);
+    ensure!(
+        Path::new("/usr/bin/curl").exists()
+            || all.all(|(_, one)| one.grpc.is_none()
+                && one.http_get.iter().all(|get| get.scheme.is_none())),
+        "its probes need curl: run `apt install curl` on {}",
+        order.node_name
+    );
+    Ok(())
+}
+
+fn curl(limit: Duration, words: &[&str], input: &str) -> Result<String> {
+    let time = limit.as_secs().to_string();
+    let usual = [
+        "curl",
+        "--disable",
+        "--silent",
+        "--show-error",
+        "--globoff",
+        "--noproxy",
+        "*",
+        "--max-time",
+        &time,
+    ];
+    machine::feed(
+        (limit + START_TAKES).as_secs(),
+        &[&usual, words].concat(),
+        input,
+    )
+}
 
 pub struct Target<'a> {
     /// In podman.
@@ -46,7 +90,7 @@ impl Target<'_> {
         .into_iter()
         .chain(action.command.iter().flatten().map(String::as_str));
         // Every user may see why a probe fails, so what the command has printed is left out.
-        machine::run((limit + PODMAN_TAKES).as_secs(), &Vec::from_iter(words))
+        machine::run((limit + START_TAKES).as_secs(), &Vec::from_iter(words))
             .inspect_err(|_| {
                 if begun.elapsed() >= limit {
                     kill_marked(&mark)
@@ -57,12 +101,34 @@ impl Target<'_> {
             .context("its command fails, or takes too long")
     }
 
+    /// Calls the standard health service of gRPC.
+    fn call(&self, action: &GRPCAction, limit: Duration) -> Result<()> {
+        let name = action.service.as_deref().unwrap_or_default();
+        let [inner, outer] =
+            [name.len(), name.len() + 2].map(|bytes| char::from(u8::try_from(bytes).unwrap_or(0)));
+        let url = format!(
+            "http://{}:{}/grpc.health.v1.Health/Check",
+            self.ip, action.port
+        );
+        let options = "--http2-prior-knowledge --max-filesize 65536 --dump-header - --data-binary @- -H content-type:application/grpc -H te:trailers";
+        let words = Vec::from_iter(options.split(' ').chain([&*url]));
+        let said = curl(limit, &words, &format!("\0\0\0\0{outer}\n{inner}{name}"))?;
+        let status = said
+            .split_once("grpc-status: ")
+            .and_then(|parts| parts.1.lines().next()?.parse::<u8>().ok());
+        let status = status.context("the answer is not of gRPC")?;
+        ensure!(status == 0, "gRPC answers with the error {status}");
+        ensure!(said.contains(SERVING), "it is not SERVING");
+        Ok(())
+    }
+
     fn get(&self, action: &HTTPGetAction, limit: Duration) -> Result<()> {
-        let mut stream = self.connect(template::port(self.container, &action.port), limit)?;
+        let port = template::port(self.container, &action.port);
         let (path, host) = (
             action.path.as_deref().unwrap_or_default(),
-            stream.peer_addr()?.to_string(),
+            format!("{}:{}", self.ip, port.unwrap_or(0)),
         );
+        let path = path.strip_prefix('/').unwrap_or(path);
         let own = Vec::from_iter(
             action
                 .http_headers
@@ -81,14 +147,23 @@ impl Target<'_> {
             .filter(|one| own.iter().all(|own| !own.0.eq_ignore_ascii_case(one.0)))
             .chain(&own);
         let headers = String::from_iter(all.map(|(name, value)| format!("{name}: {value}\r\n")));
+        if action.scheme.is_some() {
+            // As in Kubernetes, the certificate is not checked.
+            let (url, options) = (
+                format!("https://{host}/{path}"),
+                "--insecure --http1.1 --path-as-is -H @- -o /dev/null -w %{http_code}",
+            );
+            let code = curl(
+                limit,
+                &Vec::from_iter(options.split(' ').chain([&*url])),
+                &headers.replace('\r', ""),
+            )?;
+            ensure!(code.starts_with(['2', '3']), "the answer is {code}");
+            return Ok(());
+        }
+        let mut stream = self.connect(port, limit)?;
         stream.set_write_timeout(Some(limit))?;
-        stream.write_all(
-            format!(
-                "GET /{} HTTP/1.1\r\n{headers}\r\n",
-                path.strip_prefix('/').unwrap_or(path)
-            )
-            .as_bytes(),
-        )?;
+        stream.write_all(format!("GET /{path} HTTP/1.1\r\n{headers}\r\n").as_bytes())?;
         let (mut answer, mut head) = (Until(stream, Instant::now() + limit), *b"HTTP/1.1 200");
         answer
             .read_exact(&mut head)
@@ -160,9 +235,10 @@ impl<'a> Prober<'a> {
         if Instant::now() < self.due {
             return;
         }
-        let result = match (&probe.exec, &probe.http_get) {
-            (Some(action), _) => target.exec(action, limit),
-            (_, Some(action)) => target.get(action, limit),
+        let result = match (&probe.exec, &probe.http_get, &probe.grpc) {
+            (Some(action), ..) => target.exec(action, limit),
+            (_, Some(action), _) => target.get(action, limit),
+            (.., Some(action)) => target.call(action, limit),
             _ => target
                 .connect(
                     probe

@@ -11,11 +11,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
+use k8s_openapi::api::core::v1::PodSpec;
 
 use super::container::{End, Keeper, RUNNING, State, TICK, held};
 use super::order::Order;
-use super::probe::Target;
+use super::probe::{self, Target};
+use super::scratch::Quota;
 use super::{BRIDGE, NETWORK, Place, files, spec};
 use crate::machine::{self, HOUR, RUN, SOON, images, lock, make_dir, replace};
 use crate::manifest::as_yaml_flow;
@@ -25,6 +27,10 @@ use crate::state::records::{Status, encode};
 pub const CREATING: &str = "ContainerCreating";
 /// So long a start may go on when the pod is to end. An init container may wait for ever.
 const FINISH_IN: Duration = Duration::from_secs(30);
+/// The file that tells the next run of a pod why the last one has ended.
+const EVICTED: &str = "evicted";
+/// Between two looks at the size of its files.
+const MEASURE: Duration = Duration::from_secs(20);
 /// The statuses of all pods of a node must fit into a value.
 const MAX_WHY_BYTES: usize = 280;
 
@@ -130,6 +136,7 @@ impl Pod {
         // The images may have taken minutes.
         let order = held(&self.order).clone();
         let prepare = || {
+            probe::must_have_curl(&order)?;
             make_dir(place.lib())?;
             files::prepare(place, &order)?;
             files::refresh(place, &order, ip)?;
@@ -215,8 +222,16 @@ impl Pod {
                 return;
             }
         };
-        self.say(CREATING, String::new());
+        self.say(
+            CREATING,
+            fs::read_to_string(place.run().join(EVICTED)).unwrap_or_default(),
+        );
         let template = held(&self.order).revision.template.clone();
+        // The agent then starts the whole pod again.
+        let give_up = |e: anyhow::Error| {
+            eprintln!("{e:#}");
+            self.must_end.store(true, Ordering::Relaxed);
+        };
         thread::scope(|scope| {
             for (container, state) in template.spec.containers.iter().zip(&self.containers) {
                 let target = Target {
@@ -231,15 +246,24 @@ impl Pod {
                     state,
                     end: End(&self.must_end),
                 };
-                // The agent then starts the whole pod again.
-                scope.spawn(move || {
-                    keeper.keep().unwrap_or_else(|e| {
-                        eprintln!("{e:#}");
-                        self.must_end.store(true, Ordering::Relaxed);
-                    })
-                });
+                scope.spawn(move || keeper.keep().unwrap_or_else(give_up));
             }
+            self.hold_to_quotas(&template.spec).unwrap_or_else(give_up);
         });
+    }
+
+    /// Fails when the pod has too much on the disk.
+    fn hold_to_quotas(&self, spec: &PodSpec) -> Result<()> {
+        let (place, end) = (Place(&self.name), End(&self.must_end));
+        let all = Quota::all(place, spec)?;
+        while !all.is_empty() && !end.has_come() {
+            if let Some(why) = all.iter().find_map(Quota::excess) {
+                fs::write(place.run().join(EVICTED), &why)?;
+                bail!(why);
+            }
+            end.back_off(&mut { MEASURE }, || false);
+        }
+        Ok(())
     }
 
     /// Without a readinessProbe, Kubernetes would send requests to a pod that does not listen yet.

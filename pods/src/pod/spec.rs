@@ -117,7 +117,9 @@ fn container(place: Place, order: &Order, ip: Ipv4Addr, said: &Container) -> Res
         .get(template::image(said))
         .context("its image is unknown")?;
     // podman misreads fractions, and the kernel has no smaller share of a CPU than a hundredth.
-    let Amount { millicpus, bytes } = Amount::limit(said)?;
+    let Amount {
+        millicpus, bytes, ..
+    } = Amount::limit(said)?;
     let limits = [
         (millicpus, "cpu", format!("{}m", millicpus.max(10))),
         (bytes, "memory", bytes.to_string()),

@@ -17,7 +17,13 @@ use crate::manifest::{Labels, names, typed};
 /// The newest format. A value has it only if a node that knows only the first one would get it wrong.
 pub const FORMAT: u64 = 2;
 /// What Deployments and Services have only in the second format, as it stands in their JSON.
-const SECOND: [&str; 1] = [r#""spec.serviceAccountName""#];
+const SECOND: [&str; 5] = [
+    r#""emptyDir":"#,
+    r#""ephemeral-storage":"#,
+    r#""grpc":{"#,
+    r#""scheme":"HTTPS""#,
+    r#""spec.serviceAccountName""#,
+];
 /// The length of the random end of a pod's name.
 pub const ID_CHARS: usize = 5;
 /// Each node has these addresses, and no packet with one leaves it.
@@ -161,6 +167,9 @@ pub struct Report {
     pub released: BTreeSet<String>,
     pub can_hold: BTreeSet<Ipv4Addr>,
     pub holds: BTreeSet<Ipv4Addr>,
+    /// The size of the file system that has the files of its pods.
+    #[serde(default)]
+    pub disk_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
