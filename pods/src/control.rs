@@ -3,6 +3,7 @@
 //! Decides which pods run where, and who holds each address. Every write names the revision that it replaces, so two controllers
 //! at once do no harm.
 
+mod neighbours;
 mod placement;
 mod replicas;
 pub mod routes;

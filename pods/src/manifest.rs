@@ -2,6 +2,7 @@
 
 //! Reads manifests. Each comes out in one spelling, without defaults, so that equal ones compare equal.
 
+pub mod affinity;
 pub mod data;
 pub mod deployment;
 mod fields;
@@ -221,14 +222,16 @@ fn check(
     if let Some(Value::Object(all)) = body.pointer_mut("/metadata/annotations") {
         all.retain(|name, _| !OF_SERVER.contains(&name.as_str()));
     }
-    demand(
-        body["spec"]["clusterIP"] != "None",
-        "spec.clusterIP",
-        "a headless Service is not supported: remove this line",
-    )
-    .map_err(|f| vec![f])?;
+    let is_headless = kind == Kind::Service && body["spec"]["clusterIP"] == "None";
     put_into(namespace, kind, body).map_err(|f| vec![f])?;
     hints.extend(fields::filter(kind, body)?);
+    if is_headless {
+        body["spec"]["clusterIP"] = "None".into();
+        hints.push(Fault::at(
+            "spec.clusterIP",
+            "its name leads to its ready pods through one address, and only on its target ports",
+        ));
+    }
     data::unwrap_lines(kind, body);
     check_values(kind, body)
         .map(|id| Some((kind, id)))

@@ -71,7 +71,14 @@ fn of_service(world: &World, name: &str) -> Option<Columns> {
     });
     Some(vec![
         ("TYPE", format!("{:?}", service.kind)),
-        ("CLUSTER-IP", list(route.map(|route| route.cluster_ip()))),
+        (
+            "CLUSTER-IP",
+            if service.is_headless {
+                "None".into()
+            } else {
+                list(route.map(|route| route.cluster_ip()))
+            },
+        ),
         (
             "EXTERNAL-IP",
             if address.is_none() && service.kind == service::Type::LoadBalancer {

@@ -55,7 +55,10 @@ fn object(world: &World, kind: Kind, name: &str) -> Option<Value> {
             present.number.to_string().into();
         all["status"] = json!({ "replicas": total, "updatedReplicas": updated, "readyReplicas": ready, "availableReplicas": available });
     } else if let Some(route) = world.routes.get(name).filter(|_| kind == Kind::Service) {
-        all["spec"]["clusterIP"] = json!(route.cluster_ip());
+        all["spec"]
+            .as_object_mut()?
+            .entry("clusterIP")
+            .or_insert(json!(route.cluster_ip()));
         for (at, port) in world.services.get(name)?.ports.iter().enumerate() {
             if let Some(node_port) = route.node_ports.get(&port.number) {
                 all["spec"]["ports"][at]["nodePort"] = json!(node_port);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use unum_api::pods::PodNode;
 
+use super::neighbours::Neighbours;
 use crate::manifest::names;
 use crate::manifest::quantity::Amount;
 use crate::state::records::{Pod, Revision};
@@ -28,6 +29,9 @@ pub struct Room<'a> {
     planned: BTreeMap<u32, Taken>,
     /// The staying pods of each revision on each node.
     alike: BTreeMap<(String, u32), usize>,
+    /// That of the Deployment for which a node is chosen.
+    namespace: String,
+    neighbours: Neighbours<'a>,
 }
 
 impl<'a> Room<'a> {
@@ -42,10 +46,20 @@ impl<'a> Room<'a> {
             taken: BTreeMap::new(),
             planned: BTreeMap::new(),
             alike: BTreeMap::new(),
+            namespace: names::split(deployment).1.into(),
+            neighbours: Neighbours {
+                nodes: world
+                    .nodes
+                    .keys()
+                    .map(|node| (*node, world.labels_of(*node)))
+                    .collect(),
+                pods: Vec::new(),
+            },
         };
         world.replicas().for_each(|one| room.take(&one));
         room.planned = std::mem::take(&mut room.taken);
         room.alike.clear();
+        room.neighbours.pods.clear();
         world
             .replicas()
             .filter(|other| other.deployment != deployment)
@@ -64,6 +78,12 @@ impl<'a> Room<'a> {
                 .map(|template| Amount::of_pod(&template.spec))
                 .unwrap_or_default();
         taken.pods += 1;
+        let mut revisions = self.world.history(replica.deployment).iter();
+        let own = revisions
+            .find(|one| one.hash == replica.pod.hash && replica.namespace() == self.namespace);
+        self.neighbours
+            .pods
+            .extend(own.map(|one| (&one.template, node, replica.pod.is_leaving)));
         *self
             .alike
             .entry((replica.pod.hash.clone(), node))
@@ -80,7 +100,7 @@ impl<'a> Room<'a> {
         );
         let (all, millicpus) = (taken.amount + wanted, u64::from(node.cpus) * 1000);
         let less = "lower resources.requests, or use `ssictl scale`";
-        let obstacle = if !names::matches(&selector, &world.labels_of(node.node)) {
+        let obstacle = if !names::matches(&selector, &self.neighbours.nodes[&node.node]) {
             format!(
                 "does not match the nodeSelector: run `ssictl node label NODE {}`",
                 names::joined(&selector, " ")
@@ -95,6 +115,8 @@ impl<'a> Room<'a> {
             .map_or(Some(SILENT), |report| report.lack.as_deref())
         {
             lack.into()
+        } else if let Some(why) = self.neighbours.obstacle(&revision.template, node.node) {
+            why
         } else if millicpus == 0 || node.memory_bytes == 0 {
             "has not reported its load".into()
         } else if taken.pods >= MAX_PODS {

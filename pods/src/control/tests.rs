@@ -313,3 +313,49 @@ fn pods_without_requests_do_not_pile_up() {
     }
     assert!(world.replicas().any(|one| one.pod.node == Some(1)));
 }
+
+#[test]
+fn required_affinities_and_spreads_hold() {
+    let (required, term) = (
+        "requiredDuringSchedulingIgnoredDuringExecution",
+        "topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: distributed-app}}",
+    );
+    let not_n1 =
+        "[{matchExpressions: [{key: kubernetes.io/hostname, operator: NotIn, values: [n1]}]}]";
+    // n3 is cordoned, and n1 is busy.
+    for (line, expected) in [
+        (
+            format!("affinity: {{podAntiAffinity: {{{required}: [{{{term}}}]}}}}"),
+            [1, 1, 0],
+        ),
+        (
+            format!("affinity: {{podAffinity: {{{required}: [{{{term}}}]}}}}"),
+            [0, 4, 0],
+        ),
+        (
+            format!("affinity: {{nodeAffinity: {{{required}: {{nodeSelectorTerms: {not_n1}}}}}}}"),
+            [0, 4, 0],
+        ),
+        (
+            format!("topologySpreadConstraints: [{{maxSkew: 1, {term}}}]"),
+            [1, 1, 0],
+        ),
+        (
+            format!(
+                "topologySpreadConstraints: [{{maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, {term}}}]"
+            ),
+            [2, 2, 0],
+        ),
+    ] {
+        let mut world = running(0, "");
+        world.nodes.get_mut(&3).unwrap().cordoned = true;
+        world.nodes.get_mut(&1).unwrap().demand = 4000;
+        apply(
+            &mut world,
+            "new",
+            &web(4, "").replace("nodeSelector", &format!("{line}\n      nodeSelector")),
+        );
+        settle(&mut world, |_| true);
+        assert_eq!(spread(&world, "new"), expected, "{line}");
+    }
+}

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::Value;
 
 use super::template::{self, Template};
-use super::{Checked, Fault, demand, each, names, probe, typed};
+use super::{Checked, Fault, affinity, demand, each, names, probe, typed};
 
 const MAX_REPLICAS: usize = 200;
 
@@ -137,11 +137,11 @@ pub(super) fn settle(body: &mut Value) -> Checked {
         "spec.selector.matchExpressions",
         &selector.match_expressions,
         |one| {
-            let is_found = labels.get(&one.key).is_some_and(|has| {
-                !one.operator.ends_with("In")
-                    || one.values.iter().flatten().any(|value| value == has)
-            });
-            demand(is_found != one.operator.contains("Not"), "", unmatched)
+            demand(
+                affinity::holds(&one.key, &one.operator, one.values.as_ref(), labels),
+                "",
+                unmatched,
+            )
         },
     )?;
     template.put_into(body);

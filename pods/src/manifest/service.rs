@@ -51,6 +51,8 @@ pub struct Service {
     pub address: Option<Ipv4Addr>,
     pub balance: Balance,
     pub is_sticky: bool,
+    /// Its clients take its address for that of a pod.
+    pub is_headless: bool,
     /// Its version.
     pub proxy_protocol: Option<u8>,
 }
@@ -126,6 +128,18 @@ fn choice<T: Copy>(annotations: &Labels, name: &str, choices: &[(&str, T)]) -> C
 }
 
 impl Service {
+    /// The port at the cluster IP that leads to this one. Nothing translates ports for a headless Service in Kubernetes.
+    pub fn inner_port(&self, number: u16) -> u16 {
+        let port = self
+            .ports
+            .iter()
+            .find(|port| self.is_headless && port.number == number);
+        match port.map(|port| &port.target) {
+            Some(IntOrString::Int(target)) => u16::try_from(*target).unwrap_or(number),
+            _ => number,
+        }
+    }
+
     pub fn of(body: &Value) -> Checked<Self> {
         let said: core::Service = typed(body)?;
         let (spec, annotations) = (
@@ -145,9 +159,16 @@ impl Service {
                 "is not supported; spec.loadBalancerIP chooses an address",
             ));
         }
+        let is_headless = spec.cluster_ip.is_some();
+        demand(
+            !is_headless || kind == Type::ClusterIP,
+            "spec.clusterIP",
+            "None needs the type ClusterIP",
+        )?;
         let mut ports = Vec::<Port>::new();
         each("spec.ports", &spec.ports, |said| {
-            let new = Port::of(said, kind)?;
+            let mut new = Port::of(said, kind)?;
+            new.is_http &= !is_headless;
             demand(
                 ports.len() < MAX_PORTS.into(),
                 "",
@@ -191,6 +212,7 @@ impl Service {
                 .transpose()
                 .map_err(|_| Fault::at("spec.loadBalancerIP", "is no IPv4 address"))?,
             balance: choice(&annotations, BALANCE, &ways)?.unwrap_or(Balance::RoundRobin),
+            is_headless,
             is_sticky: spec.session_affinity.is_some(),
             proxy_protocol: choice(&annotations, PROXY_PROTOCOL, &[("v1", 1), ("v2", 2)])?,
         })

@@ -410,6 +410,7 @@ pub(super) fn settle(template: &mut Template) -> Checked {
     let (spec, mut volumes, mut containers) = (&template.spec, BTreeSet::new(), BTreeSet::new());
     names::metadata(&template.metadata, &[])?;
     names::domain(template.account(), "spec.serviceAccountName")?;
+    super::affinity::check(spec)?;
     names::labels(spec.node_selector.as_ref(), "spec.nodeSelector")?;
     spec.hostname
         .iter()

@@ -134,9 +134,9 @@ fn a_mistake_is_named_with_its_line() {
         ("512Mi", "128Mi", 21, "more than the limit"),
         (
             "nodeSelector:",
-            "affinity:",
+            "dnsConfig:",
             27,
-            "spec.template.spec.affinity: this field is not supported",
+            "spec.template.spec.dnsConfig: this field is not supported",
         ),
         (
             "      nodeSelector",
@@ -188,7 +188,12 @@ fn a_mistake_is_named_with_its_line() {
             "UDP is not supported",
         ),
         ("targetPort: 8080", "nodePort: 80", 39, "30000 to 32767"),
-        ("type: LoadBalancer", "clusterIP: None", 40, "headless"),
+        (
+            "  type",
+            "  clusterIP: None\n  type",
+            40,
+            "needs the type ClusterIP",
+        ),
     ] {
         let said = refusal(&WEB.replacen(right, wrong, 1));
         assert!(

@@ -41,7 +41,11 @@ fn text(world: &World, pods: &BTreeMap<String, Status>, unserved: &Ports) -> Str
                     route.cluster_ip()
                 )
             };
-            inside += &rule(format!("ip daddr {}", route.cluster_ip()), port);
+            let inner = world
+                .services
+                .get(name)
+                .map_or(port, |it| it.inner_port(port));
+            inside += &rule(format!("ip daddr {}", route.cluster_ip()), inner);
             outside.extend(
                 route
                     .address

@@ -37,7 +37,7 @@ pub struct Order {
     pub data: BTreeMap<String, Data>,
     /// The address and the first port of each in its namespace, by their names.
     pub services: BTreeMap<String, (Ipv4Addr, u16)>,
-    /// The addresses of the other Services, by their IDs. They get no variables.
+    /// The addresses of the other Services, by their IDs. They get no variables. A headless one is here while a pod of it is ready.
     #[serde(default)]
     pub others: BTreeMap<String, Ipv4Addr>,
     /// None for the default one.
@@ -92,12 +92,16 @@ impl Order {
             let Some((route, first)) = world.routes.get(id).zip(service.ports.first()) else {
                 continue;
             };
-            if service.namespace == namespace {
+            if service.namespace == namespace && !service.is_headless {
                 self.services.insert(
                     names::split(id).0.into(),
                     (route.cluster_ip(), first.number),
                 );
-            } else {
+            } else if !service.is_headless
+                || world
+                    .replicas()
+                    .any(|one| one.is_ready() && one.is_in(service))
+            {
                 self.others.insert(id.clone(), route.cluster_ip());
             }
         }

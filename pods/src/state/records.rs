@@ -17,7 +17,10 @@ use crate::manifest::{Labels, names, typed};
 /// The newest format. A value has it only if a node that knows only the first one would get it wrong.
 pub const FORMAT: u64 = 2;
 /// What Deployments and Services have only in the second format, as it stands in their JSON.
-const SECOND: [&str; 5] = [
+const SECOND: [&str; 8] = [
+    r#""affinity":{"#,
+    r#""clusterIP":"#,
+    r#""topologySpreadConstraints":"#,
     r#""emptyDir":"#,
     r#""ephemeral-storage":"#,
     r#""grpc":{"#,
