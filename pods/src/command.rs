@@ -109,12 +109,13 @@ fn public(daemon: &Daemon, command: PodCommand) -> Result<()> {
             no_headers,
             watch,
         } => get::Listing {
+            daemon,
             output,
             show_labels,
             no_headers,
             all_namespaces: which.all_namespaces,
         }
-        .run(daemon, &which, watch),
+        .run(&which, watch),
         PodCommand::Describe(which) => describe::describe(daemon, &which),
         PodCommand::Logs(which) => logs::logs(daemon, which),
         PodCommand::Scale { which, replicas } => rollout::scale(daemon, &which, replicas),

@@ -3,6 +3,7 @@
 //! Reads manifests. Each comes out in one spelling, without defaults, so that equal ones compare equal.
 
 pub mod affinity;
+pub mod claim;
 pub mod data;
 pub mod deployment;
 mod fields;
@@ -46,16 +47,18 @@ pub enum Kind {
     ServiceAccount,
     Secret,
     ConfigMap,
+    PersistentVolumeClaim,
     Service,
     Deployment,
 }
 
 impl Kind {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Namespace,
         Self::ServiceAccount,
         Self::Secret,
         Self::ConfigMap,
+        Self::PersistentVolumeClaim,
         Self::Service,
         Self::Deployment,
     ];
@@ -70,6 +73,7 @@ impl Kind {
         match self {
             Self::Namespace => typed::<core::Namespace>(body).map(drop),
             Self::ServiceAccount => typed::<core::ServiceAccount>(body).map(drop),
+            Self::PersistentVolumeClaim => typed::<core::PersistentVolumeClaim>(body).map(drop),
             Self::Secret => typed::<core::Secret>(body).map(drop),
             Self::ConfigMap => typed::<core::ConfigMap>(body).map(drop),
             Self::Service => typed::<core::Service>(body).map(drop),
@@ -276,6 +280,7 @@ fn check_values(kind: Kind, body: &mut Value) -> Checked<String> {
             "is not supported: pods are not checked against these standards",
         )?,
         Kind::ServiceAccount => {}
+        Kind::PersistentVolumeClaim => claim::check(body)?,
         Kind::Secret | Kind::ConfigMap => data::settle(kind, body)?,
         Kind::Service => service::settle(body)?,
         Kind::Deployment => deployment::settle(body)?,

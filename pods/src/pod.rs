@@ -3,6 +3,7 @@
 //! Runs one pod, as the main process of its unit. It reads the file `order` and writes the file `status`, so it needs neither the
 //! agent nor `ssid` once it has its images.
 
+pub mod claims;
 mod container;
 mod files;
 pub mod order;

@@ -18,7 +18,7 @@ use self::records::{NodeLabels, Object, Plan, Pod, Report, Revision, Routes, Sta
 use crate::manifest::deployment::Deployment;
 use crate::manifest::service::Service;
 use crate::manifest::template::Template;
-use crate::manifest::{Kind, Labels, Manifest, names};
+use crate::manifest::{Kind, Labels, Manifest, claim, names};
 
 pub const ROUTES: &str = "routes";
 
@@ -185,6 +185,27 @@ impl World {
             .map_or(&[], |object| &object.revisions)
     }
 
+    /// The claims that a template of this Deployment names, each with its ID.
+    pub fn claims_of(
+        &self,
+        deployment: &str,
+        template: &Template,
+    ) -> Vec<(String, Option<&Object>)> {
+        let ids = template
+            .claims()
+            .map(|name| names::id(name, names::split(deployment).1));
+        ids.map(|id| (id.clone(), self.object(Kind::PersistentVolumeClaim, &id)))
+            .collect()
+    }
+
+    /// The IDs of those that only one node at a time may use.
+    pub fn exclusive_claims(&self, deployment: &str, template: &Template) -> Vec<String> {
+        let all = self.claims_of(deployment, template).into_iter();
+        all.filter(|one| one.1.is_some_and(|it| claim::is_exclusive(&it.manifest)))
+            .map(|one| one.0)
+            .collect()
+    }
+
     pub fn has_work(&self) -> bool {
         !(self.deployments.is_empty() && self.services.is_empty() && self.plans.is_empty())
     }
@@ -284,6 +305,12 @@ impl World {
     /// Why a pod is not ready, or last was not.
     pub fn why(&self, replica: &Replica) -> Option<String> {
         match (replica.pod.node, replica.status) {
+            (Some(node), _) if !self.lives(node) && !replica.pod.claims.is_empty() => {
+                Some(format!(
+                    "{} is dead, but may still write to the claim: make sure that it is off, and then delete this pod",
+                    self.name_of(node)
+                ))
+            }
             _ if replica.pod.is_leaving => {
                 Some("it waits for its connections, and then for its containers to end".into())
             }

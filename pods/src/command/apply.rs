@@ -13,9 +13,10 @@ use super::select::{Type, must_be_administrator};
 use super::{amend, files, out, progress};
 use crate::control::{self, routes};
 use crate::machine::ask::Question;
+use crate::manifest::deployment::Strategy;
 use crate::manifest::service::{self, Service};
-use crate::manifest::{Checked, Kind, Manifest, demand, deployment, names};
-use crate::state::daemon::{Daemon, Exit};
+use crate::manifest::{Checked, Kind, Manifest, claim, demand, deployment, names};
+use crate::state::daemon::{Daemon, Exit, NO_VOLUME};
 use crate::state::records::{Object, Revision};
 use crate::state::{World, now_ms};
 
@@ -96,6 +97,11 @@ fn updated(finder: &Finder, new: &Manifest) -> Checked<Object> {
             immutable,
         )?;
     }
+    demand(
+        old.is_null() || claim::modes(&old) == claim::modes(&new.body),
+        "spec.accessModes",
+        immutable,
+    )?;
     if new.kind == Kind::Service {
         keep_node_ports(finder.world, &new.id, &mut object)?;
     }
@@ -142,7 +148,7 @@ fn check_wishes(world: &World, name: &str) -> Checked {
     )
 }
 
-fn warnings(world: &World, new: &Manifest) -> Vec<String> {
+fn warnings(daemon: &Daemon, world: &World, new: &Manifest) -> Vec<String> {
     let (name, namespace) = names::split(&new.id);
     match (new.kind, world.history(&new.id).last()) {
         (Kind::Service, _) => Vec::from_iter(
@@ -159,7 +165,24 @@ fn warnings(world: &World, new: &Manifest) -> Vec<String> {
                 missing.map(|to| format!("the pods of {name} wait for {}", to.kind.key(to.name))),
             );
             all.dedup();
+            let claims = world.claims_of(&new.id, &present.template).into_iter();
+            all.extend(claims.filter(|one| one.1.is_none()).map(|(id, _)| {
+                format!(
+                    "the pods of {name} wait for persistentvolumeclaim/{}",
+                    names::split(&id).0
+                )
+            }));
+            if world.deployments[&new.id].strategy != Strategy::Recreate
+                && !world
+                    .exclusive_claims(&new.id, &present.template)
+                    .is_empty()
+            {
+                all.push(format!("deployment/{name} has a claim with ReadWriteOnce, so it is updated with the strategy Recreate"));
+            }
             all
+        }
+        (Kind::PersistentVolumeClaim, _) if daemon.claims_volume().is_ok_and(|it| it.is_none()) => {
+            vec![NO_VOLUME.into()]
         }
         _ => Vec::new(),
     }
@@ -281,7 +304,7 @@ fn apply_all(
         drop(amend(daemon, |world| control::write_routes(daemon, world)));
     }
     all.iter()
-        .flat_map(|new| warnings(&after, new))
+        .flat_map(|new| warnings(daemon, &after, new))
         .for_each(|text| out::note(&format!("warning: {text}")));
     Ok(words)
 }

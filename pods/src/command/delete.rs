@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use unum_pod_commands::Which;
 
-use super::select::{DEPLOYMENT, Item, NAMESPACE, Selection, Type};
-use super::{amend, out};
+use super::select::{CLAIM, DEPLOYMENT, Item, NAMESPACE, Selection, Type};
+use super::{amend, out, progress};
 use crate::control;
 use crate::manifest::{Kind, names};
 use crate::state::World;
@@ -24,7 +24,7 @@ pub struct Deletion {
     pub wait: bool,
 }
 
-fn delete_pod(daemon: &Daemon, world: &World, name: &str) -> Result<()> {
+fn delete_pod(daemon: &Daemon, world: &World, name: &str, selection: &Selection) -> Result<()> {
     let Some(replica) = world.pod_named(name) else {
         return Ok(());
     };
@@ -32,9 +32,15 @@ fn delete_pod(daemon: &Daemon, world: &World, name: &str) -> Result<()> {
         format!("plan/{}", replica.deployment),
         world.plans[replica.deployment].clone(),
     );
-    plan.pods
-        .iter_mut()
-        .for_each(|pod| pod.is_leaving |= pod == replica.pod);
+    for pod in plan.pods.iter_mut().filter(|pod| *pod == replica.pod) {
+        pod.is_leaving = true;
+        // An administrator who names the pod knows that its dead node writes no more.
+        if selection.wanted.contains(&(Type::Pod, Some(name.into())))
+            && pod.node.is_some_and(|node| !world.lives(node))
+        {
+            pod.claims.clear();
+        }
+    }
     daemon
         .write(
             &key,
@@ -85,15 +91,36 @@ impl Deletion {
                 })
                 .map(|one| one.name),
         );
+        for (id, present) in world
+            .deployments
+            .keys()
+            .filter(|id| !is_named(DEPLOYMENT, id))
+            .filter_map(|id| Some((id, world.history(id).last()?)))
+        {
+            let used = world.claims_of(id, &present.template);
+            ensure!(
+                used.iter().all(|(claim, _)| !is_named(CLAIM, claim)),
+                Exit::Refused.saying(format!(
+                    "deployment/{} uses that claim: delete it too",
+                    names::split(id).0
+                ))
+            );
+        }
         for Item { of, id, name, .. } in &items {
             match of {
-                Type::Pod => amend(daemon, |world| delete_pod(daemon, world, name))?,
+                Type::Pod => amend(daemon, |world| delete_pod(daemon, world, name, &selection))?,
                 Type::Of(kind) => daemon
                     .write(&kind.key(id), None, None, Some("delete"))
                     .map(drop)?,
                 Type::Node => return Err(Exit::Usage.saying("`ssictl node remove` removes a node")),
             }
             out::line(&format!("{} \"{name}\" deleted", of.word()))?;
+            if let Some(directory) = (*of == CLAIM)
+                .then(|| progress::claim_directory(daemon, world, id))
+                .flatten()
+            {
+                out::note(&format!("its files stay in {directory}"));
+            }
         }
         // After the last Service, no controller may be left for this.
         amend(daemon, |world| control::write_routes(daemon, world))?;

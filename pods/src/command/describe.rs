@@ -12,7 +12,7 @@ use unum_pod_commands::Which;
 use super::get::labels;
 use super::out::{self, list};
 use super::progress::{self, Counts};
-use super::select::{DEPLOYMENT, Item, SERVICE, Selection, Type};
+use super::select::{CLAIM, DEPLOYMENT, Item, SERVICE, Selection, Type};
 use super::shown;
 use crate::machine::ask::Question;
 use crate::machine::haproxy::{BACKEND, FRONTEND, Row};
@@ -21,7 +21,7 @@ use crate::manifest::quantity::Amount;
 use crate::manifest::template::{self, Reference};
 use crate::manifest::{Kind, data, names, typed};
 use crate::state::World;
-use crate::state::daemon::Daemon;
+use crate::state::daemon::{Daemon, NO_VOLUME};
 use crate::state::records::Revision;
 
 /// A value of a manifest in one line.
@@ -424,6 +424,12 @@ impl Page<'_> {
             DEPLOYMENT => self.deployment(name, &shown),
             SERVICE => self.service(name),
             Type::Of(kind @ (Kind::ConfigMap | Kind::Secret)) => self.data(kind, &shown),
+            CLAIM => {
+                let directory = progress::claim_directory(self.daemon, self.world, name);
+                self.put("Volume", list(&directory));
+                self.put("Spec", plain(&shown["spec"]));
+                directory.is_none().then(|| vec![NO_VOLUME.into()])
+            }
             Type::Of(_) => None,
         };
         let warnings = warnings.unwrap_or_default();

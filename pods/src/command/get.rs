@@ -8,9 +8,9 @@ use unum_pod_commands::{Format, Which};
 
 use super::out::{self, age, list};
 use super::progress::{self, Counts};
-use super::select::{DEPLOYMENT, Item, NAMESPACE, SERVICE, Selection, Type};
+use super::select::{CLAIM, DEPLOYMENT, Item, NAMESPACE, SERVICE, Selection, Type};
 use super::shown;
-use crate::manifest::{Kind, Labels, data, names, service, template, typed};
+use crate::manifest::{Kind, Labels, claim, data, names, service, template, typed};
 use crate::state::World;
 use crate::state::daemon::Daemon;
 
@@ -102,10 +102,33 @@ fn of_service(world: &World, name: &str) -> Option<Columns> {
     ])
 }
 
-fn columns(world: &World, item: &Item) -> Option<Columns> {
+fn of_claim(daemon: &Daemon, world: &World, id: &str) -> Option<Columns> {
+    let (object, directory) = (
+        world.object(Kind::PersistentVolumeClaim, id)?,
+        progress::claim_directory(daemon, world, id),
+    );
+    Some(vec![
+        (
+            "STATUS",
+            if directory.is_some() {
+                "Bound"
+            } else {
+                "Pending"
+            }
+            .into(),
+        ),
+        ("VOLUME", list(directory)),
+        ("CAPACITY", claim::size(&object.manifest)),
+        ("ACCESS-MODES", list(claim::modes(&object.manifest))),
+        (AGE, age(object.created_ms)),
+    ])
+}
+
+fn columns(daemon: &Daemon, world: &World, item: &Item) -> Option<Columns> {
     match item.of {
         Type::Pod => of_pod(world, &item.name),
         DEPLOYMENT => of_deployment(world, &item.id),
+        CLAIM => of_claim(daemon, world, &item.id),
         SERVICE => of_service(world, &item.id),
         Type::Of(kind @ (Kind::Namespace | Kind::ServiceAccount)) => {
             let status = (kind == Kind::Namespace).then(|| ("STATUS", "Active".into()));
@@ -152,14 +175,15 @@ fn columns(world: &World, item: &Item) -> Option<Columns> {
     }
 }
 
-pub struct Listing {
+pub struct Listing<'a> {
+    pub daemon: &'a Daemon,
     pub output: Option<Format>,
     pub show_labels: bool,
     pub no_headers: bool,
     pub all_namespaces: bool,
 }
 
-impl Listing {
+impl Listing<'_> {
     fn row(&self, world: &World, item: &Item, is_mixed: bool) -> Columns {
         let mut all = vec![(
             "NAME",
@@ -173,7 +197,7 @@ impl Listing {
         if self.all_namespaces && item.of.has_namespace() && NAMESPACE.all(world).len() > 1 {
             all.insert(0, ("NAMESPACE", item.namespace.clone()));
         }
-        all.extend(columns(world, item).into_iter().flatten());
+        all.extend(columns(self.daemon, world, item).into_iter().flatten());
         if let Some(last) = all
             .iter()
             .position(|column| column.0 == AGE)
@@ -236,7 +260,8 @@ impl Listing {
         }
     }
 
-    pub fn run(mut self, daemon: &Daemon, which: &Which, goes_on: bool) -> Result<()> {
+    pub fn run(mut self, which: &Which, goes_on: bool) -> Result<()> {
+        let daemon = self.daemon;
         let (selection, mut watch, mut printed) =
             (Selection::parse(which)?, daemon.watch()?, Vec::new());
         selection.must_be_permitted(daemon)?;

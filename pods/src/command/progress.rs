@@ -4,9 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::manifest::names;
 use crate::manifest::service::Type;
+use crate::manifest::{Kind, names};
+use crate::pod::claims;
 use crate::pod::run::CREATING;
+use crate::state::daemon::Daemon;
 use crate::state::{Replica, SILENT, World};
 
 /// Without leaving pods.
@@ -129,4 +131,15 @@ pub fn why_node_fails(world: &World, node: u32) -> Option<String> {
             said.lack.as_deref().or(said.trouble.as_deref())
         })?;
     Some(format!("{}: {why}", world.name_of(node)))
+}
+
+/// Where the files of a claim are. None without a volume.
+pub fn claim_directory(daemon: &Daemon, world: &World, id: &str) -> Option<String> {
+    let directory = world.object(Kind::PersistentVolumeClaim, id)?.directory(id);
+    Some(
+        claims::top(&daemon.claims_volume().ok()??)
+            .join(directory)
+            .display()
+            .to_string(),
+    )
 }

@@ -19,6 +19,7 @@ pub enum Type {
 }
 
 pub const DEPLOYMENT: Type = Type::Of(Kind::Deployment);
+pub const CLAIM: Type = Type::Of(Kind::PersistentVolumeClaim);
 pub const NAMESPACE: Type = Type::Of(Kind::Namespace);
 pub const SERVICE: Type = Type::Of(Kind::Service);
 
@@ -29,6 +30,7 @@ impl Type {
         Ok(match name.strip_suffix('s').unwrap_or(name) {
             "n" | "namespace" => vec![NAMESPACE],
             "sa" | "serviceaccount" => vec![Self::Of(Kind::ServiceAccount)],
+            "pvc" | "persistentvolumeclaim" => vec![CLAIM],
             "all" => vec![Self::Pod, SERVICE, DEPLOYMENT],
             "po" | "pod" => vec![Self::Pod],
             "no" | "node" => vec![Self::Node],
@@ -36,7 +38,7 @@ impl Type {
             "svc" | "service" => vec![SERVICE],
             "cm" | "configmap" => vec![Self::Of(Kind::ConfigMap)],
             "secret" => vec![Self::Of(Kind::Secret)],
-            _ => return Err(Exit::Usage.saying(format!("there is no resource type \"{word}\", only pods, deployments, services, configmaps, secrets, serviceaccounts, namespaces, nodes and all"))),
+            _ => return Err(Exit::Usage.saying(format!("there is no resource type \"{word}\", only pods, deployments, services, pvc, configmaps, secrets, serviceaccounts, namespaces, nodes and all"))),
         })
     }
 
@@ -46,6 +48,7 @@ impl Type {
             Self::Node => "node",
             DEPLOYMENT => "deployment.apps",
             SERVICE => "service",
+            CLAIM => "persistentvolumeclaim",
             NAMESPACE => "namespace",
             Self::Of(Kind::ServiceAccount) => "serviceaccount",
             Self::Of(Kind::ConfigMap) => "configmap",

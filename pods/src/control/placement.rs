@@ -29,8 +29,10 @@ pub struct Room<'a> {
     planned: BTreeMap<u32, Taken>,
     /// The staying pods of each revision on each node.
     alike: BTreeMap<(String, u32), usize>,
-    /// That of the Deployment for which a node is chosen.
-    namespace: String,
+    /// The ID of the Deployment for which a node is chosen.
+    deployment: String,
+    /// The node that has each claim with `ReadWriteOnce`.
+    pub claims: BTreeMap<String, u32>,
     neighbours: Neighbours<'a>,
 }
 
@@ -46,7 +48,8 @@ impl<'a> Room<'a> {
             taken: BTreeMap::new(),
             planned: BTreeMap::new(),
             alike: BTreeMap::new(),
-            namespace: names::split(deployment).1.into(),
+            deployment: deployment.into(),
+            claims: BTreeMap::new(),
             neighbours: Neighbours {
                 nodes: world
                     .nodes
@@ -59,6 +62,7 @@ impl<'a> Room<'a> {
         world.replicas().for_each(|one| room.take(&one));
         room.planned = std::mem::take(&mut room.taken);
         room.alike.clear();
+        room.claims.clear();
         room.neighbours.pods.clear();
         world
             .replicas()
@@ -78,9 +82,12 @@ impl<'a> Room<'a> {
                 .map(|template| Amount::of_pod(&template.spec))
                 .unwrap_or_default();
         taken.pods += 1;
+        self.claims
+            .extend(replica.pod.claims.iter().map(|id| (id.clone(), node)));
         let mut revisions = self.world.history(replica.deployment).iter();
-        let own = revisions
-            .find(|one| one.hash == replica.pod.hash && replica.namespace() == self.namespace);
+        let own = revisions.find(|one| {
+            one.hash == replica.pod.hash && replica.namespace() == names::split(&self.deployment).1
+        });
         self.neighbours
             .pods
             .extend(own.map(|one| (&one.template, node, replica.pod.is_leaving)));
@@ -168,8 +175,22 @@ impl<'a> Room<'a> {
     /// Spreads the replicas first, because a node may die. Among equals, it takes the one with the least requests and load.
     pub fn choose(&self, revision: &Revision) -> Result<u32, String> {
         let (mut fitting, mut obstacles) = (Vec::new(), BTreeMap::<_, Vec<&str>>::new());
+        let claims = self.world.claims_of(&self.deployment, &revision.template);
+        if let Some((id, _)) = claims.iter().find(|one| one.1.is_none()) {
+            return Err(format!(
+                "persistentvolumeclaim/{} not found: create it with `ssictl apply -f`",
+                names::split(id).0
+            ));
+        }
         for node in self.world.nodes.values() {
-            match self.rate(node, revision) {
+            let is_barred = claims
+                .iter()
+                .any(|(id, _)| self.claims.get(id).is_some_and(|user| *user != node.node));
+            let rate = self.rate(node, revision).and_then(|rate| match is_barred {
+                true => Err("cannot have a claim with ReadWriteOnce that another node has".into()),
+                false => Ok(rate),
+            });
+            match rate {
                 Ok(rate) => fitting.push((rate, node.node)),
                 Err(why) => obstacles.entry(why).or_default().push(&node.name),
             }

@@ -115,15 +115,18 @@ impl Step<'_> {
 
     /// Whether a new pod has room beside those of these roles.
     fn fits_beside(&self, roles: &[Role]) -> Result<u32, String> {
-        Room::with(
+        let mut room = Room::with(
             self.world,
             self.name,
             self.plan
                 .pods
                 .iter()
                 .filter(|pod| roles.contains(&self.role(pod))),
-        )
-        .choose(self.revision)
+        );
+        // The other pods with its claims will leave a drained node too.
+        room.claims
+            .retain(|_, node| !self.world.draining.contains(node));
+        room.choose(self.revision)
     }
 
     /// Never runs two revisions at once, or more pods than replicas.
@@ -226,13 +229,16 @@ impl Step<'_> {
         }
         let mut room = Room::with(world, self.name, pods);
         for pod in self.plan.pods.iter_mut().filter(|pod| pod.node.is_none()) {
-            match world
-                .replica(self.name, pod)
-                .revision
-                .map(|revision| room.choose(revision))
-                .transpose()
-            {
-                Ok(node) => pod.node = node,
+            let Some(revision) = world.replica(self.name, pod).revision else {
+                continue;
+            };
+            match room.choose(revision) {
+                Ok(node) => {
+                    (pod.node, pod.claims) = (
+                        Some(node),
+                        world.exclusive_claims(self.name, &revision.template),
+                    )
+                }
                 Err(why) => drop(self.plan.why.get_or_insert(why)),
             }
             room.take(&world.replica(self.name, pod));
@@ -254,7 +260,9 @@ pub fn next(world: &World, name: &str, now_ms: u64) -> Plan {
         let has_ended = world.reports.get(&node).is_some_and(|said| {
             said.released.contains(&pod.id) && !said.pods.contains_key(&pod.name(name))
         });
-        world.lives(node) && !(pod.is_leaving && has_ended)
+        // A node that is only cut off still runs it, and two databases would write to the same files.
+        let may_write = !pod.claims.is_empty() && world.nodes.contains_key(&node);
+        (world.lives(node) || may_write) && !(pod.is_leaving && has_ended)
     });
     let Some((deployment, revision)) = world.deployments.get(name).zip(world.history(name).last())
     else {
@@ -279,9 +287,11 @@ pub fn next(world: &World, name: &str, now_ms: u64) -> Plan {
         step.plan.stable = Some((revision.hash.clone(), step.replicas));
     }
     step.plan.stable.take_if(|_| deployment.replicas == 0);
+    let has_claim = !world.exclusive_claims(name, &revision.template).is_empty()
+        || step.plan.pods.iter().any(|pod| !pod.claims.is_empty());
     match deployment.strategy {
-        Strategy::Recreate => step.recreate(),
-        Strategy::Rolling { surge, unavailable } => step.roll(surge, unavailable),
+        Strategy::Rolling { surge, unavailable } if !has_claim => step.roll(surge, unavailable),
+        _ => step.recreate(),
     }
     step.place();
     step.plan

@@ -359,3 +359,38 @@ fn required_affinities_and_spreads_hold() {
         assert_eq!(spread(&world, "new"), expected, "{line}");
     }
 }
+
+#[test]
+fn one_node_at_a_time_has_a_claim() {
+    let mut world = running(0, "");
+    let text = web(2, "").replace(
+        "nodeSelector",
+        "volumes: [{name: a, persistentVolumeClaim: {claimName: data}}]\n      nodeSelector",
+    );
+    let is_safe = |now: &World| {
+        let placed = now
+            .replicas()
+            .filter_map(|one| Some((one.pod.node?, &one.pod.hash)));
+        BTreeSet::from_iter(placed).len() <= 1
+    };
+    apply(&mut world, "first", &text);
+    settle(&mut world, |now| available(now) == 0);
+    let claim = serde_json::json!({ "spec": { "accessModes": ["ReadWriteOnce"] } });
+    put(
+        &mut world,
+        Kind::PersistentVolumeClaim,
+        "data",
+        claim,
+        Vec::new(),
+    );
+    settle(&mut world, is_safe);
+    apply(&mut world, "second", &text);
+    settle(&mut world, is_safe);
+    assert_eq!(spread(&world, "second"), [2, 0, 0]);
+    assert_eq!(spread(&after_drain(world.clone()), "second"), [0, 2, 0]);
+    world.draining.insert(1);
+    settle(&mut world, is_safe);
+    kill(&mut world, 2);
+    replan(&mut world, APP, 0);
+    assert_eq!(spread(&world, "second"), [0, 2, 0]);
+}

@@ -143,8 +143,8 @@ impl Walk {
             }
             (Some((":", inner)), one) => {
                 self.object(inner, &format!("{path}."), one);
-                // Without its defaults, a probe that says nothing else would vanish.
-                if inner == "Probe" {
+                // Without its defaults, a probe that says nothing else would vanish, and a claim would become an `emptyDir`.
+                if inner == "Probe" || inner == "ClaimVolume" {
                     return Ok(!one.is_null());
                 }
             }

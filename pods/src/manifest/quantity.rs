@@ -15,7 +15,7 @@ use super::{Checked, Fault};
 const MOST: u64 = 1 << 48;
 
 /// So many times the amount, rounded up.
-fn parse(text: &str, times: u128) -> Option<u64> {
+pub(super) fn parse(text: &str, times: u128) -> Option<u64> {
     let text = text.strip_prefix('+').unwrap_or(text);
     let (number, unit) = text.split_at(
         text.find(|c: char| !c.is_ascii_digit() && c != '.')

@@ -154,6 +154,12 @@ impl Template {
             .find_map(|container| port(container, said))
     }
 
+    /// Their names.
+    pub fn claims(&self) -> impl Iterator<Item = &str> {
+        let volumes = self.spec.volumes.iter().flatten();
+        volumes.filter_map(|one| Some(&*one.persistent_volume_claim.as_ref()?.claim_name))
+    }
+
     pub fn account(&self) -> &str {
         let said = self.spec.service_account_name.as_ref();
         said.or(self.spec.service_account.as_ref())
@@ -357,7 +363,9 @@ pub fn probes(container: &Container) -> impl Iterator<Item = (&'static str, &Pro
 
 /// One without a source is an `emptyDir` too.
 pub fn is_empty_dir(volume: &Volume) -> bool {
-    volume.host_path.is_none() && Reference::of_volume(volume).is_none()
+    volume.host_path.is_none()
+        && volume.persistent_volume_claim.is_none()
+        && Reference::of_volume(volume).is_none()
 }
 
 pub fn is_in_memory(volume: &Volume) -> bool {
@@ -370,12 +378,16 @@ pub fn is_in_memory(volume: &Volume) -> bool {
 fn check_volume(volume: &Volume) -> Checked {
     names::host(&volume.name, "name")?;
     size_limit(volume)?;
+    if let Some(claim) = &volume.persistent_volume_claim {
+        names::domain(&claim.claim_name, "persistentVolumeClaim.claimName")?;
+    }
     demand(
         how_many([
             volume.config_map.is_some(),
             volume.secret.is_some(),
             volume.host_path.is_some(),
             volume.empty_dir.is_some(),
+            volume.persistent_volume_claim.is_some(),
         ]) <= 1,
         "",
         "has more than one source",

@@ -42,6 +42,9 @@ pub struct Order {
     pub others: BTreeMap<String, Ipv4Addr>,
     /// None for the default one.
     pub namespace: Option<String>,
+    /// The directory of each claim that it names.
+    #[serde(default)]
+    pub claims: BTreeMap<String, String>,
     /// As in its status.
     pub ports: BTreeMap<u16, u16>,
     pub must_end: bool,
@@ -86,6 +89,10 @@ impl Order {
             .references()
             .into_iter()
             .filter_map(found)
+            .collect();
+        let claims = world.claims_of(replica.deployment, template).into_iter();
+        self.claims = claims
+            .filter_map(|(id, claim)| Some((names::split(&id).0.into(), claim?.directory(&id))))
             .collect();
         (self.services, self.others) = Default::default();
         for (id, service) in &world.services {

@@ -18,19 +18,20 @@ use super::container::{End, Keeper, RUNNING, State, TICK, held};
 use super::order::Order;
 use super::probe::{self, Target};
 use super::scratch::Quota;
-use super::{BRIDGE, NETWORK, Place, files, spec};
+use super::{BRIDGE, NETWORK, Place, claims, files, spec};
 use crate::machine::{self, HOUR, RUN, SOON, images, lock, make_dir, replace};
 use crate::manifest::as_yaml_flow;
 use crate::state::daemon::Daemon;
 use crate::state::records::{Status, encode};
 
 pub const CREATING: &str = "ContainerCreating";
+const NO_CLAIM: &str = "FailedMount";
 /// So long a start may go on when the pod is to end. An init container may wait for ever.
 const FINISH_IN: Duration = Duration::from_secs(30);
 /// The file that tells the next run of a pod why the last one has ended.
 const EVICTED: &str = "evicted";
-/// Between two looks at the size of its files.
-const MEASURE: Duration = Duration::from_secs(20);
+/// Between two looks at the size of its files, or for the volume of its claims.
+const LOOK_AGAIN: Duration = Duration::from_secs(20);
 /// The statuses of all pods of a node must fit into a value.
 const MAX_WHY_BYTES: usize = 280;
 
@@ -134,7 +135,8 @@ impl Pod {
             .try_for_each(|(name, image)| images::ensure(daemon, name, image))
             .map_err(|e| ("ErrImagePull", e))?;
         // The images may have taken minutes.
-        let order = held(&self.order).clone();
+        let mut order = held(&self.order).clone();
+        claims::bind(daemon, &mut order).map_err(|e| (NO_CLAIM, e))?;
         let prepare = || {
             probe::must_have_curl(&order)?;
             make_dir(place.lib())?;
@@ -215,6 +217,9 @@ impl Pod {
                 Err((phase, e)) => {
                     eprintln!("{e:#}");
                     self.say(phase, format!("{e:#}"));
+                    if phase == NO_CLAIM {
+                        pause = pause.min(LOOK_AGAIN);
+                    }
                 }
             }
             end.back_off(&mut pause, || held(&self.order).data != tried);
@@ -261,7 +266,7 @@ impl Pod {
                 fs::write(place.run().join(EVICTED), &why)?;
                 bail!(why);
             }
-            end.back_off(&mut { MEASURE }, || false);
+            end.back_off(&mut { LOOK_AGAIN }, || false);
         }
         Ok(())
     }

@@ -136,7 +136,13 @@ fn container(place: Place, order: &Order, ip: Ipv4Addr, said: &Container) -> Res
         .volumes
         .iter()
         .flatten()
-        .filter(|volume| Reference::of_volume(volume).is_some())
+        .filter(|volume| {
+            Reference::of_volume(volume).is_some()
+                || volume
+                    .persistent_volume_claim
+                    .iter()
+                    .any(|it| it.read_only == Some(true))
+        })
     {
         mounts
             .iter_mut()

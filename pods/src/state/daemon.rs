@@ -14,10 +14,14 @@ use unum_api::pods::{
 };
 use unum_api::value::RevisionReply;
 use unum_api::varlink::{self, Client};
+use unum_api::volume::VolumesReply;
 use unum_api::{ErrorParameters, INTERFACE, error};
 
 use super::World;
 
+/// The name of the volume for claims. Its server takes root for root.
+const CLAIMS: &str = "pod-claims";
+pub const NO_VOLUME: &str = "claims need a volume: run `ssictl volume create pod-claims --mount /srv/pod-claims`, with `--copies 2` if you can";
 const ANSWER_IN: Duration = Duration::from_mins(1);
 
 /// The exit statuses of `ssictl`.
@@ -152,6 +156,16 @@ impl Daemon {
         };
         self.call("ChangePods", &change, Duration::ZERO)
             .map(|reply: RevisionReply| reply.revision)
+    }
+
+    /// Where the volume for claims is mounted, if the cluster has one.
+    pub fn claims_volume(&self) -> Result<Option<PathBuf>> {
+        let all: VolumesReply = self.call("Volumes", &serde_json::json!({}), Duration::ZERO)?;
+        Ok(all
+            .volumes
+            .into_iter()
+            .find(|one| one.name == CLAIMS)
+            .map(|one| one.mount.into()))
     }
 
     pub fn ask(&self, node: u32, question: String, seconds: u32) -> Result<Vec<u8>> {

@@ -17,13 +17,14 @@ use crate::manifest::{Labels, names, typed};
 /// The newest format. A value has it only if a node that knows only the first one would get it wrong.
 pub const FORMAT: u64 = 2;
 /// What Deployments and Services have only in the second format, as it stands in their JSON.
-const SECOND: [&str; 8] = [
+const SECOND: [&str; 9] = [
     r#""affinity":{"#,
     r#""clusterIP":"#,
     r#""topologySpreadConstraints":"#,
     r#""emptyDir":"#,
     r#""ephemeral-storage":"#,
     r#""grpc":{"#,
+    r#""persistentVolumeClaim":"#,
     r#""scheme":"HTTPS""#,
     r#""spec.serviceAccountName""#,
 ];
@@ -73,6 +74,11 @@ impl Object {
         if is_first { 1 } else { 2 }
     }
 
+    /// The directory of a claim with this ID, in that of all claims. A later claim of the same name gets another.
+    pub fn directory(&self, id: &str) -> String {
+        format!("{id}_{}", self.created_ms)
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         encode_as(self.format(), self)
     }
@@ -119,6 +125,9 @@ pub struct Pod {
     pub created_ms: u64,
     /// It gets no more connections, and ends after its last one.
     pub is_leaving: bool,
+    /// The IDs of the claims that no pod of another node may use while this one exists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<String>,
 }
 
 impl Pod {
