@@ -15,8 +15,9 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 
 use self::placement::MAX_PODS;
+use crate::manifest::ingress;
 use crate::state::daemon::Daemon;
-use crate::state::records::{Status, encode};
+use crate::state::records::{Status, encode, encode_as};
 use crate::state::{ROUTES, World};
 
 fn names(world: &World) -> BTreeSet<String> {
@@ -49,10 +50,12 @@ pub fn is_controller(world: &World) -> bool {
 pub fn write_routes(daemon: &Daemon, world: &World) -> Result<()> {
     let routes = routes::next(world);
     if routes != world.routes {
+        // A node that knows no Ingresses would drop their route.
+        let format = 1 + u64::from(routes.contains_key(ingress::SHARED));
         daemon.write(
             ROUTES,
             Some(world.revision_of(ROUTES)),
-            (!routes.is_empty()).then(|| encode(&routes)),
+            (!routes.is_empty()).then(|| encode_as(format, &routes)),
             None,
         )?;
     }

@@ -7,6 +7,7 @@ pub mod claim;
 pub mod data;
 pub mod deployment;
 mod fields;
+pub mod ingress;
 pub mod names;
 mod probe;
 pub mod quantity;
@@ -21,6 +22,7 @@ use std::fmt::{self, Display};
 
 use k8s_openapi::api::apps::v1 as apps;
 use k8s_openapi::api::core::v1 as core;
+use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -50,10 +52,11 @@ pub enum Kind {
     PersistentVolumeClaim,
     Service,
     Deployment,
+    Ingress,
 }
 
 impl Kind {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Namespace,
         Self::ServiceAccount,
         Self::Secret,
@@ -61,6 +64,7 @@ impl Kind {
         Self::PersistentVolumeClaim,
         Self::Service,
         Self::Deployment,
+        Self::Ingress,
     ];
 
     /// The name of the value in which an object is kept.
@@ -74,6 +78,7 @@ impl Kind {
             Self::Namespace => typed::<core::Namespace>(body).map(drop),
             Self::ServiceAccount => typed::<core::ServiceAccount>(body).map(drop),
             Self::PersistentVolumeClaim => typed::<core::PersistentVolumeClaim>(body).map(drop),
+            Self::Ingress => typed::<Ingress>(body).map(drop),
             Self::Secret => typed::<core::Secret>(body).map(drop),
             Self::ConfigMap => typed::<core::ConfigMap>(body).map(drop),
             Self::Service => typed::<core::Service>(body).map(drop),
@@ -236,6 +241,18 @@ fn check(
             "its name leads to its ready pods through one address, and only on its target ports",
         ));
     }
+    let annotations = body["metadata"]["annotations"]
+        .as_object()
+        .into_iter()
+        .flatten();
+    for (name, _) in annotations
+        .filter(|one| kind == Kind::Ingress && one.0.starts_with("kubernetes.io/ingress."))
+    {
+        hints.push(Fault::at(
+            format!("metadata.annotations.{name}"),
+            "is ignored: one haproxy serves all Ingresses",
+        ));
+    }
     data::unwrap_lines(kind, body);
     check_values(kind, body)
         .map(|id| Some((kind, id)))
@@ -280,6 +297,7 @@ fn check_values(kind: Kind, body: &mut Value) -> Checked<String> {
             "is not supported: pods are not checked against these standards",
         )?,
         Kind::ServiceAccount => {}
+        Kind::Ingress => drop(ingress::rules(&id, body)?),
         Kind::PersistentVolumeClaim => claim::check(body)?,
         Kind::Secret | Kind::ConfigMap => data::settle(kind, body)?,
         Kind::Service => service::settle(body)?,

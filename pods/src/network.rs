@@ -3,5 +3,6 @@
 //! Leads connections to pods. Every node has a proxy for each Service, and nftables leads all its addresses and ports there.
 
 pub mod address;
+mod ingress;
 pub mod proxy;
 pub mod rules;

@@ -12,11 +12,13 @@ use std::net::Ipv4Addr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use unum_api::pods::{PREFIX, PodNode, PodsReply};
 
 use self::records::{NodeLabels, Object, Plan, Pod, Report, Revision, Routes, Status, decode};
 use crate::manifest::deployment::Deployment;
-use crate::manifest::service::Service;
+use crate::manifest::ingress::{self, Rule};
+use crate::manifest::service::{Port, Service};
 use crate::manifest::template::Template;
 use crate::manifest::{Kind, Labels, Manifest, claim, names};
 
@@ -164,6 +166,19 @@ impl World {
                 self.services
                     .insert(name.into(), Service::of(&object.manifest)?),
             ),
+            Kind::Ingress => {
+                let mut rules = self.ingress_rules().to_vec();
+                rules.retain(|rule| rule.ingress != name);
+                rules.extend(ingress::rules(name, &object.manifest)?);
+                // Of equal ones, that of the oldest Ingress wins.
+                let created = |id| self.object(kind, id).unwrap_or(&object).created_ms;
+                let mut ranked = Vec::from_iter(rules.iter());
+                ranked.sort_by_cached_key(|rule| {
+                    (rule.rank(), created(&rule.ingress), &rule.ingress)
+                });
+                let shared = Service::for_ingresses(ranked.into_iter().cloned().collect())?;
+                self.services.insert(ingress::SHARED.into(), shared);
+            }
             _ => {}
         }
         self.sizes.insert(kind.key(name), bytes);
@@ -206,8 +221,27 @@ impl World {
             .collect()
     }
 
+    pub fn ingress_rules(&self) -> &[Rule] {
+        self.services
+            .get(ingress::SHARED)
+            .map_or(&[], |shared| &shared.rules)
+    }
+
+    /// Where a rule of an Ingress leads, if that exists.
+    pub fn target(&self, rule: &Rule) -> Option<(&Service, &Port)> {
+        let service = self.services.get(&rule.service)?;
+        let port = service.ports.iter().find(|port| match &rule.port {
+            IntOrString::Int(number) => *number == i32::from(port.number),
+            IntOrString::String(name) => port.name.as_ref() == Some(name),
+        });
+        Some((service, port?))
+    }
+
+    /// As `ssid` sees it, which starts no agents for an Ingress alone.
     pub fn has_work(&self) -> bool {
-        !(self.deployments.is_empty() && self.services.is_empty() && self.plans.is_empty())
+        !(self.deployments.is_empty()
+            && self.services.keys().all(|id| id == ingress::SHARED)
+            && self.plans.is_empty())
     }
 
     pub fn lives(&self, node: u32) -> bool {

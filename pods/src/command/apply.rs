@@ -154,6 +154,11 @@ fn warnings(daemon: &Daemon, world: &World, new: &Manifest) -> Vec<String> {
         (Kind::Service, _) => Vec::from_iter(
             progress::why_no_address(world, &new.id).map(|why| format!("service/{name} {why}")),
         ),
+        (Kind::Ingress, _) => Vec::from_iter(
+            progress::why_ingress_waits(world, &new.id)
+                .iter()
+                .map(|why| format!("ingress/{name} {why}")),
+        ),
         (Kind::Deployment, Some(present)) => {
             let missing = present.template.references().into_iter().filter(|to| {
                 !to.is_optional

@@ -12,11 +12,12 @@ use unum_pod_commands::Which;
 use super::get::labels;
 use super::out::{self, list};
 use super::progress::{self, Counts};
-use super::select::{CLAIM, DEPLOYMENT, Item, SERVICE, Selection, Type};
+use super::select::{CLAIM, DEPLOYMENT, INGRESS, Item, SERVICE, Selection, Type};
 use super::shown;
 use crate::machine::ask::Question;
 use crate::machine::haproxy::{BACKEND, FRONTEND, Row};
 use crate::manifest::deployment::Strategy;
+use crate::manifest::ingress::SHARED;
 use crate::manifest::quantity::Amount;
 use crate::manifest::template::{self, Reference};
 use crate::manifest::{Kind, data, names, typed};
@@ -357,6 +358,44 @@ impl Page<'_> {
         Some(progress::why_service_waits(world, name))
     }
 
+    fn ingress(&mut self, id: &str) -> Option<Vec<String>> {
+        let (world, mut rows) = (self.world, vec![out::head("HOST PATH TYPE SERVICE PORT")]);
+        self.put("Address", list(world.routes.get(SHARED)?.address));
+        self.put("Rules", "");
+        for rule in world
+            .ingress_rules()
+            .iter()
+            .filter(|rule| rule.ingress == id)
+        {
+            let (host, service) = (
+                if rule.host.is_empty() {
+                    "*"
+                } else {
+                    &rule.host
+                },
+                names::split(&rule.service).0,
+            );
+            rows.push(vec![
+                host.into(),
+                rule.path.clone(),
+                format!("{:?}", rule.how),
+                service.into(),
+                plain(&json!(rule.port)),
+            ]);
+        }
+        self.table(&rows);
+        let of_nodes = world
+            .living()
+            .into_iter()
+            .filter_map(|node| progress::why_node_fails(world, node));
+        Some(
+            progress::why_ingress_waits(world, id)
+                .into_iter()
+                .chain(of_nodes)
+                .collect(),
+        )
+    }
+
     fn data(&mut self, kind: Kind, shown: &Value) -> Option<Vec<String>> {
         self.lines.extend(["", "Data", "===="].map(str::to_owned));
         for (key, value) in data::of(kind, shown).ok()? {
@@ -424,6 +463,7 @@ impl Page<'_> {
             DEPLOYMENT => self.deployment(name, &shown),
             SERVICE => self.service(name),
             Type::Of(kind @ (Kind::ConfigMap | Kind::Secret)) => self.data(kind, &shown),
+            INGRESS => self.ingress(name),
             CLAIM => {
                 let directory = progress::claim_directory(self.daemon, self.world, name);
                 self.put("Volume", list(&directory));

@@ -2,14 +2,17 @@
 
 //! `ssictl get`.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use serde_json::json;
 use unum_pod_commands::{Format, Which};
 
 use super::out::{self, age, list};
 use super::progress::{self, Counts};
-use super::select::{CLAIM, DEPLOYMENT, Item, NAMESPACE, SERVICE, Selection, Type};
+use super::select::{CLAIM, DEPLOYMENT, INGRESS, Item, NAMESPACE, SERVICE, Selection, Type};
 use super::shown;
+use crate::manifest::ingress::SHARED;
 use crate::manifest::{Kind, Labels, claim, data, names, service, template, typed};
 use crate::state::World;
 use crate::state::daemon::Daemon;
@@ -102,6 +105,38 @@ fn of_service(world: &World, name: &str) -> Option<Columns> {
     ])
 }
 
+fn of_ingress(world: &World, id: &str) -> Option<Columns> {
+    let (own, route) = (
+        world
+            .ingress_rules()
+            .iter()
+            .filter(|rule| rule.ingress == id),
+        world.routes.get(SHARED),
+    );
+    let hosts = BTreeSet::from_iter(own.map(|rule| {
+        if rule.host.is_empty() {
+            "*"
+        } else {
+            &rule.host
+        }
+    }));
+    let outer = route.and_then(|route| route.node_ports.get(&80));
+    Some(vec![
+        ("HOSTS", list(hosts)),
+        (
+            "ADDRESS",
+            route
+                .and_then(|route| route.address)
+                .map_or("<pending>".into(), |address| address.to_string()),
+        ),
+        (
+            "PORTS",
+            outer.map_or("80".into(), |outer| format!("80:{outer}")),
+        ),
+        (AGE, age(world.object(Kind::Ingress, id)?.created_ms)),
+    ])
+}
+
 fn of_claim(daemon: &Daemon, world: &World, id: &str) -> Option<Columns> {
     let (object, directory) = (
         world.object(Kind::PersistentVolumeClaim, id)?,
@@ -129,6 +164,7 @@ fn columns(daemon: &Daemon, world: &World, item: &Item) -> Option<Columns> {
         Type::Pod => of_pod(world, &item.name),
         DEPLOYMENT => of_deployment(world, &item.id),
         CLAIM => of_claim(daemon, world, &item.id),
+        INGRESS => of_ingress(world, &item.id),
         SERVICE => of_service(world, &item.id),
         Type::Of(kind @ (Kind::Namespace | Kind::ServiceAccount)) => {
             let status = (kind == Kind::Namespace).then(|| ("STATUS", "Active".into()));

@@ -8,7 +8,7 @@ use unum_api::pods::Metric;
 use super::out;
 use super::progress::Counts;
 use crate::machine::haproxy::{self, BACKEND, FRONTEND};
-use crate::manifest::names;
+use crate::manifest::{ingress, names};
 use crate::state::daemon::Daemon;
 
 #[derive(Default)]
@@ -79,7 +79,7 @@ pub fn print(daemon: &Daemon) -> Result<()> {
                     &labels,
                     row.total as f64,
                 );
-            } else if row.server == BACKEND {
+            } else if row.server == BACKEND && name != ingress::SHARED {
                 all.add(
                     "service_errors_total",
                     "Connections or requests that no pod has answered.",

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::manifest::ingress::SHARED;
 use crate::manifest::service::Type;
 use crate::manifest::{Kind, names};
 use crate::pod::claims;
@@ -120,6 +121,29 @@ pub fn why_service_waits(world: &World, name: &str) -> Vec<String> {
             .into_iter()
             .filter_map(|node| why_node_fails(world, node)),
     );
+    all
+}
+
+pub fn why_ingress_waits(world: &World, id: &str) -> Vec<String> {
+    let (mut all, rules) = (
+        Vec::from_iter(why_no_address(world, SHARED)),
+        world.ingress_rules(),
+    );
+    for (at, rule) in rules.iter().enumerate().filter(|one| one.1.ingress == id) {
+        let (place, service) = (
+            format!("{}{}", rule.host, rule.path),
+            names::split(&rule.service).0,
+        );
+        if let Some(first) = rules[..at].iter().find(|other| other.rank() == rule.rank()) {
+            let (name, namespace) = names::split(&first.ingress);
+            all.push(format!("gets no requests for {place}: ingress/{name} of the namespace {namespace} has the same rule"));
+        } else if world.target(rule).is_none() {
+            all.push(format!(
+                "answers {place} with 503: there is no service/{service} with the port {}",
+                serde_json::json!(rule.port)
+            ));
+        }
+    }
     all
 }
 

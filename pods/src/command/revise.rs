@@ -13,6 +13,7 @@ use super::out;
 use crate::control::routes::MAX_SERVICES;
 use crate::machine::ask::Question;
 use crate::manifest::deployment::Deployment;
+use crate::manifest::ingress::MAX_RULES;
 use crate::manifest::template::{self, Template};
 use crate::manifest::{Checked, Fault, Kind, demand};
 use crate::state::World;
@@ -213,6 +214,11 @@ pub fn admit(world: &mut World, kind: Kind, name: &str, mut object: Object) -> C
         world.services.len() <= MAX_SERVICES.into(),
         it,
         format!("a cluster has at most {MAX_SERVICES} Services"),
+    )?;
+    demand(
+        world.ingress_rules().len() <= MAX_RULES,
+        "spec.rules",
+        format!("all Ingresses together have at most {MAX_RULES} paths"),
     )?;
     let fits = world.sizes.len() <= MAX_OBJECTS && world.sizes.values().sum::<usize>() <= MAX_BYTES;
     demand(

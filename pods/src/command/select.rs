@@ -20,6 +20,7 @@ pub enum Type {
 
 pub const DEPLOYMENT: Type = Type::Of(Kind::Deployment);
 pub const CLAIM: Type = Type::Of(Kind::PersistentVolumeClaim);
+pub const INGRESS: Type = Type::Of(Kind::Ingress);
 pub const NAMESPACE: Type = Type::Of(Kind::Namespace);
 pub const SERVICE: Type = Type::Of(Kind::Service);
 
@@ -31,6 +32,7 @@ impl Type {
             "n" | "namespace" => vec![NAMESPACE],
             "sa" | "serviceaccount" => vec![Self::Of(Kind::ServiceAccount)],
             "pvc" | "persistentvolumeclaim" => vec![CLAIM],
+            "ing" | "ingres" | "ingresse" => vec![INGRESS],
             "all" => vec![Self::Pod, SERVICE, DEPLOYMENT],
             "po" | "pod" => vec![Self::Pod],
             "no" | "node" => vec![Self::Node],
@@ -38,7 +40,7 @@ impl Type {
             "svc" | "service" => vec![SERVICE],
             "cm" | "configmap" => vec![Self::Of(Kind::ConfigMap)],
             "secret" => vec![Self::Of(Kind::Secret)],
-            _ => return Err(Exit::Usage.saying(format!("there is no resource type \"{word}\", only pods, deployments, services, pvc, configmaps, secrets, serviceaccounts, namespaces, nodes and all"))),
+            _ => return Err(Exit::Usage.saying(format!("there is no resource type \"{word}\", only pods, deployments, services, ingresses, pvc, configmaps, secrets, serviceaccounts, namespaces, nodes and all"))),
         })
     }
 
@@ -49,6 +51,7 @@ impl Type {
             DEPLOYMENT => "deployment.apps",
             SERVICE => "service",
             CLAIM => "persistentvolumeclaim",
+            INGRESS => "ingress.networking.k8s.io",
             NAMESPACE => "namespace",
             Self::Of(Kind::ServiceAccount) => "serviceaccount",
             Self::Of(Kind::ConfigMap) => "configmap",
@@ -57,10 +60,10 @@ impl Type {
     }
 
     pub fn not_found(self, name: &str) -> anyhow::Error {
-        let plural = if self == DEPLOYMENT {
-            "deployments.apps".into()
-        } else {
-            format!("{}s", self.word())
+        let plural = match self {
+            DEPLOYMENT => "deployments.apps".into(),
+            INGRESS => "ingresses.networking.k8s.io".into(),
+            _ => format!("{}s", self.word()),
         };
         Exit::NotFound.saying(format!("{plural} \"{name}\" not found"))
     }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::progress::Counts;
 use super::select::{Item, Type};
 use crate::manifest::Kind;
+use crate::manifest::ingress::SHARED;
 use crate::state::{Replica, World};
 
 fn time(ms: u64) -> Value {
@@ -64,6 +65,12 @@ fn object(world: &World, kind: Kind, name: &str) -> Option<Value> {
                 all["spec"]["ports"][at]["nodePort"] = json!(node_port);
             }
         }
+    }
+    if let Some(route) = world
+        .routes
+        .get(if kind == Kind::Ingress { SHARED } else { name })
+        .filter(|_| matches!(kind, Kind::Service | Kind::Ingress))
+    {
         all["status"]["loadBalancer"] = route
             .address
             .map_or(json!({}), |ip| json!({ "ingress": [{ "ip": ip }] }));

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Value, json};
 
+use super::ingress::Rule;
 use super::{Checked, Fault, Labels, demand, each, names, typed};
 
 const BALANCE: &str = "unum.io/balance";
@@ -55,6 +56,8 @@ pub struct Service {
     pub is_headless: bool,
     /// Its version.
     pub proxy_protocol: Option<u8>,
+    /// Only the one for Ingresses has them, by their rank.
+    pub rules: Vec<Rule>,
 }
 
 impl Port {
@@ -128,6 +131,16 @@ fn choice<T: Copy>(annotations: &Labels, name: &str, choices: &[(&str, T)]) -> C
 }
 
 impl Service {
+    /// It is in no namespace, so it has no pods of its own.
+    pub fn for_ingresses(rules: Vec<Rule>) -> Checked<Self> {
+        let spec = json!({ "type": "LoadBalancer", "selector": {}, "ports": [{ "port": 80 }] });
+        Ok(Self {
+            namespace: String::new(),
+            rules,
+            ..Self::of(&json!({ "spec": spec }))?
+        })
+    }
+
     /// The port at the cluster IP that leads to this one. Nothing translates ports for a headless Service in Kubernetes.
     pub fn inner_port(&self, number: u16) -> u16 {
         let port = self
@@ -215,6 +228,7 @@ impl Service {
             is_headless,
             is_sticky: spec.session_affinity.is_some(),
             proxy_protocol: choice(&annotations, PROXY_PROTOCOL, &[("v1", 1), ("v2", 2)])?,
+            rules: Vec::new(),
         })
     }
 }

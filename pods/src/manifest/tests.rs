@@ -8,6 +8,7 @@ use super::*;
 
 pub const WEB: &str = include_str!("../../../fuzz/corpus/manifest/web.yaml");
 const SERVED: &str = include_str!("../../../fuzz/corpus/manifest/served.yaml");
+const SHOP: &str = include_str!("../../../fuzz/corpus/manifest/shop.yaml");
 const RICH: &str = include_str!("../../../fuzz/corpus/manifest/rich.yaml");
 
 pub fn bodies(text: impl AsRef<[u8]>) -> Vec<Value> {
@@ -159,9 +160,9 @@ fn a_mistake_is_named_with_its_line() {
         ("apps/v1", "extensions/v1beta1", 1, "only apps/v1"),
         (
             "kind: Service",
-            "kind: Ingress",
+            "kind: StatefulSet",
             31,
-            "Ingress is not supported",
+            "StatefulSet is not supported",
         ),
         (
             "distributed-service",
@@ -214,6 +215,39 @@ fn no_path_leaves_its_volume() {
 }
 
 #[test]
+fn no_ingress_writes_to_haproxy_or_loses_a_protection() {
+    assert_eq!(bodies(SHOP).len(), 10);
+    for (right, wrong, cause) in [
+        (
+            "path: /cgi-bin/orders",
+            "path: '/a } || { always_true'",
+            "path: begins with",
+        ),
+        (
+            "host: shop.example",
+            "host: \"a\\n bind :22\"",
+            "host: a name has",
+        ),
+        (
+            "name: entrance",
+            "name: a, annotations: {a.example/auth-type: basic}",
+            "refuse requests",
+        ),
+        (
+            "  rules:",
+            "  tls: [{secretName: a}]\n  rules:",
+            "only HTTP",
+        ),
+        ("{claimName: data}", "{}", "claimName: is missing"),
+    ] {
+        assert!(
+            refusal(&SHOP.replacen(right, wrong, 1)).contains(cause),
+            "{wrong}"
+        );
+    }
+}
+
+#[test]
 fn a_bomb_is_refused() {
     let nested = |first: &str, levels| {
         (1..=levels).fold(format!("a0: &a0 {first}\n"), |all, at| {
@@ -254,7 +288,7 @@ fn changed_manifests_do_no_harm() {
         "[1]\n",
         "0\n",
     ];
-    for seed in [WEB, SERVED, RICH].repeat(400) {
+    for seed in [WEB, SERVED, RICH, SHOP].repeat(400) {
         let mut words = Vec::from_iter(seed.split_inclusive([' ', '\n']));
         for _ in 0..dice.usize(1..3) {
             let at = dice.usize(..words.len());

@@ -8,6 +8,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 
+use super::ingress;
 use crate::machine::haproxy::{self, directory, tell};
 use crate::machine::{Unit, make_dir, replace};
 use crate::manifest::names::WEIGHT;
@@ -23,7 +24,33 @@ const CHECKS: &str = "check inter 1h fastinter 1s downinter 1s rise 1 fall 3 obs
 /// Ports, each with the name of its Service.
 pub type Ports = BTreeSet<(String, u16)>;
 
+/// A section of haproxy that has the pods behind a port of a Service. Its name is its number.
+struct Backend<'a> {
+    number: u16,
+    service: &'a Service,
+    port: &'a Port,
+}
+
+fn backends<'a>(world: &'a World, service: &'a Service) -> Vec<Backend<'a>> {
+    let backend = |number, (service, port)| Backend {
+        number,
+        service,
+        port,
+    };
+    match &service.rules[..] {
+        [] => service
+            .ports
+            .iter()
+            .map(|port| backend(port.number, (service, port)))
+            .collect(),
+        rules => ingress::numbered(rules)
+            .filter_map(|(number, rule)| Some(backend(number, world.target(rule)?)))
+            .collect(),
+    }
+}
+
 struct Server {
+    /// The number of its backend.
     port: u16,
     name: String,
     weight: u64,
@@ -63,14 +90,19 @@ fn by_resources(world: &World, ready: &[Replica]) -> BTreeMap<u32, u64> {
         .collect()
 }
 
-fn servers(world: &World, service: &Service) -> Vec<Server> {
+fn servers(world: &World, backend: &Backend) -> Vec<Server> {
+    let Backend {
+        number,
+        service,
+        port,
+    } = *backend;
     let ready = Vec::from_iter(
         world
             .replicas()
             .filter(|one| one.is_ready() && one.is_in(service)),
     );
     let of_nodes = (service.balance == Balance::Resources).then(|| by_resources(world, &ready));
-    let server = |port: &Port, replica: &Replica| {
+    let server = |replica: &Replica| {
         let (node, status, template) = (replica.pod.node?, replica.status?, replica.template()?);
         let (inner, outer) = status.ports.get_key_value(&template.port(&port.target)?)?;
         let address = match node == world.own {
@@ -98,47 +130,57 @@ fn servers(world: &World, service: &Service) -> Vec<Server> {
             }
         });
         Some(Server {
-            port: port.number,
+            port: number,
             name: format!("{}:{outer}.{inner}", replica.name),
             weight,
             settings: format!("{address} weight {weight} {CHECKS} {header}"),
         })
     };
-    service
-        .ports
-        .iter()
-        .flat_map(|port| {
-            ready
-                .iter()
-                .filter_map(move |replica| server(port, replica))
-        })
-        .collect()
+    ready.iter().filter_map(server).collect()
 }
 
-/// The ports behind which no pod is ready.
+/// The ports behind which no pod is ready. An Ingress answers with 503 instead.
 pub fn unserved(world: &World) -> Ports {
     let mut all = Ports::new();
-    for (name, service) in &world.services {
-        let servers = servers(world, service);
-        let numbers = service.ports.iter().map(|port| port.number);
-        all.extend(
-            numbers
-                .filter(|port| servers.iter().all(|one| one.port != *port))
-                .map(|port| (name.clone(), port)),
-        );
+    for (name, service) in world.services.iter().filter(|one| one.1.rules.is_empty()) {
+        let empty = backends(world, service)
+            .into_iter()
+            .filter(|one| servers(world, one).is_empty());
+        all.extend(empty.map(|one| (name.clone(), one.number)));
     }
     all
 }
 
-fn configuration(name: &str, service: &Service, route: &Route, servers: &[Server]) -> String {
+fn balance(service: &Service) -> &str {
+    match service.balance {
+        Balance::LeastConnections => "leastconn",
+        _ => "roundrobin",
+    }
+}
+
+/// The end of the section of a backend.
+fn pods_of(number: u16, service: &Service, servers: &[Server]) -> String {
+    let table = service
+        .is_sticky
+        .then(|| "    stick-table type ip size 100k expire 3h\n    stick on src\n".into());
+    let own = servers.iter().filter(|one| one.port == number);
+    table
+        .into_iter()
+        .chain(own.map(|one| format!("    server {} {}\n", one.name, one.settings)))
+        .collect()
+}
+
+fn configuration(
+    world: &World,
+    name: &str,
+    service: &Service,
+    route: &Route,
+    servers: &[Server],
+) -> String {
     let threads = std::thread::available_parallelism()
         .map_or(1, usize::from)
         .min(8);
-    let balance = if service.balance == Balance::LeastConnections {
-        "leastconn"
-    } else {
-        "roundrobin"
-    };
+    let rule = balance(service);
     let mut text = format!(
         "# PROXY protocol: {:?}
 global
@@ -152,7 +194,7 @@ global
     hard-stop-after 1d
     tune.bufsize 65536
 defaults
-    balance {balance}
+    balance {rule}
     retries 4
     option redispatch 1
     timeout connect 3s
@@ -182,15 +224,22 @@ defaults
     timeout http-keep-alive 75s
     http-after-response set-header connection close if { var(proc.draining) -m int 1 } !{ status 101 }\n";
         }
-        if service.is_sticky {
-            text += "    stick-table type ip size 100k expire 3h\n    stick on src\n";
+        text += &pods_of(port.number, service, servers);
+    }
+    if !service.rules.is_empty() {
+        text += &ingress::choices(world, &service.rules);
+        for Backend {
+            number, service, ..
+        } in backends(world, service)
+        {
+            // The comment makes haproxy reload when the pods are to get another header.
+            text += &format!(
+                "backend {number} # {:?}\n    mode http\n    balance {}\n",
+                service.proxy_protocol,
+                balance(service)
+            );
+            text += &pods_of(number, service, servers);
         }
-        text.extend(
-            servers
-                .iter()
-                .filter(|one| one.port == port.number)
-                .map(|one| format!("    server {} {}\n", one.name, one.settings)),
-        );
     }
     text
 }
@@ -253,20 +302,21 @@ pub fn follow(
     service: &Service,
     route: &Route,
 ) -> Result<BTreeSet<String>> {
-    let (mut servers, place, unit) = (
-        servers(world, service),
+    let (mut backends, place, unit) = (
+        backends(world, service),
         make_dir(directory().join(name))?,
         unit(name),
     );
-    servers.retain(|one| route.listeners.contains_key(&one.port));
+    backends.retain(|one| !service.rules.is_empty() || route.listeners.contains_key(&one.number));
+    let servers = Vec::from_iter(backends.iter().flat_map(|one| servers(world, one)));
     let file = place.join("haproxy.cfg");
     replace(
         &file,
-        configuration(name, service, route, &servers).as_bytes(),
+        configuration(world, name, service, route, &servers).as_bytes(),
     )?;
     let (loaded, frame) = (
         place.join("loaded"),
-        configuration(name, service, route, &[]),
+        configuration(world, name, service, route, &[]),
     );
     if !unit.runs() {
         unit.start(
@@ -299,7 +349,7 @@ pub fn follow(
         used.extend(
             world
                 .replicas()
-                .filter(|one| one.pod.is_leaving && one.is_in(service))
+                .filter(|one| one.pod.is_leaving && backends.iter().any(|to| one.is_in(to.service)))
                 .map(|one| one.name),
         );
     }

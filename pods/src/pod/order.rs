@@ -95,7 +95,7 @@ impl Order {
             .filter_map(|(id, claim)| Some((names::split(&id).0.into(), claim?.directory(&id))))
             .collect();
         (self.services, self.others) = Default::default();
-        for (id, service) in &world.services {
+        for (id, service) in world.services.iter().filter(|one| one.1.rules.is_empty()) {
             let Some((route, first)) = world.routes.get(id).zip(service.ports.first()) else {
                 continue;
             };
