@@ -214,6 +214,19 @@ fn put_into(namespace: Option<&str>, kind: Kind, body: &mut Value) -> Checked {
     Ok(())
 }
 
+/// A Kustomization that only lists files beside it changes none of them.
+fn is_mere_list(body: &Value) -> bool {
+    let is_near = |file: &Value| {
+        file.as_str()
+            .is_some_and(|name| name.contains(".y") && !name.trim_start_matches("./").contains('/'))
+    };
+    let mut fields = body.as_object().into_iter().flatten();
+    body["resources"]
+        .as_array()
+        .is_some_and(|all| all.iter().all(is_near))
+        && fields.all(|one| ["apiVersion", "kind", "resources"].contains(&one.0.as_str()))
+}
+
 /// Returns kind and ID, or none for a kind that is ignored.
 fn check(
     body: &mut Value,
@@ -224,6 +237,13 @@ fn check(
         .as_str()
         .or(body["resources"].is_array().then_some("Kustomization"))
         .ok_or_else(|| vec![Fault::at("kind", "is missing")])?;
+    if said == "Kustomization" && is_mere_list(body) {
+        hints.push(Fault::at(
+            "resources",
+            "is ignored: the files of -f are applied",
+        ));
+        return Ok(None);
+    }
     let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.to_string() == said) else {
         hints.push(fields::other_kind(said).map_err(|f| vec![f])?);
         return Ok(None);

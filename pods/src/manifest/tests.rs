@@ -33,6 +33,8 @@ fn a_hint_gets_a_warning_and_a_protection_is_refused() {
         found.warnings[0].starts_with("f: line 27: spec.template.spec.tolerations: is ignored")
     );
     assert!(refusal("kind: NetworkPolicy").contains("is not supported"));
+    assert_eq!(refusal("resources: [a.yaml]"), "");
+    assert!(refusal("{resources: [a.yaml], namespace: a}").contains("kustomize build"));
     let many = String::from_iter((0..30).map(|at| format!("\nfield{at}: 1")));
     assert!(refusal(&format!("kind: Secret{many}")).ends_with("is not checked"));
 }
