@@ -64,6 +64,22 @@ fn format_1_opens_and_needs_no_change() {
 }
 
 #[test]
+fn format_2_opens_and_needs_no_change() {
+    let mut world = World::default();
+    world
+        .update(reply(include_str!("recorded/values-2")))
+        .unwrap();
+    assert_eq!(crate::control::routes::next(&world), world.routes);
+    assert!(world.objects.values().all(|one| one.format() == 2));
+    assert!(world.target(&world.ingress_rules()[0]).is_some());
+    let (mut order, db) = (Order::default(), world.replicas().next().unwrap());
+    order.update(&world, &db, db.revision.unwrap());
+    assert_eq!(db.pod.claims, ["data_shop"]);
+    assert_eq!(order.claims["data"], "data_shop_1799082270620");
+    assert!(order.data.contains_key("secret/login") && order.services.contains_key("db"));
+}
+
+#[test]
 fn a_later_format_ends_no_pod() {
     let mut world = World::default();
     world.update(reply(VALUES)).unwrap();
