@@ -3,6 +3,8 @@
 //! Deployments and Services, with podman and haproxy on installed machines.
 
 mod manifests;
+mod meaning;
+mod shop;
 mod traffic;
 
 use anyhow::Result;
@@ -12,7 +14,7 @@ use crate::harness::script;
 use crate::harness::suite::{Leg, Test};
 use crate::install::installed::setup;
 
-const MANIFESTS: [(&str, &str); 2] = [
+const MANIFESTS: [(&str, &str); 3] = [
     (
         "/web.yaml",
         include_str!("../../fuzz/corpus/manifest/web.yaml"),
@@ -21,8 +23,13 @@ const MANIFESTS: [(&str, &str); 2] = [
         "/rich.yaml",
         include_str!("../../fuzz/corpus/manifest/rich.yaml"),
     ),
+    (
+        "/shop.yaml",
+        include_str!("../../fuzz/corpus/manifest/shop.yaml"),
+    ),
 ];
 
+/// `deployment NAME NODE POD-SPEC` and `service NAME APP SPEC` print manifests.
 /// `outside` runs a command as another machine of the network. Only n3 has that, and it cannot reach n3.
 const SHELL: &str = r#"address=10.77.0.100 app=deployment/distributed-app
 build() { printf 'FROM scratch\nCOPY bin /bin\nENTRYPOINT ["pods"]\nCMD ["%s"]\n' $1 | podman build -q --layers=false -f - -t myapp:latest /root/app; }
@@ -31,6 +38,9 @@ get() { timeout 60 busybox wget -qO- "http://$1"; }
 pods() { ssictl get pods -o wide --no-headers "$@"; }
 is() { [ "$1" = "$2" ] || { echo "\"$1\" is not \"$2\"" >&2; return 1; }; }
 has() { [[ $1 = *$2* ]] || { echo "no \"$2\" in: $1" >&2; return 1; }; }
+deployment() { echo "---"; echo "{apiVersion: apps/v1, kind: Deployment, metadata: {name: $1}, spec: {selector: {matchLabels: {app: $1}},
+    template: {metadata: {labels: {app: $1}}, spec: {nodeSelector: {kubernetes.io/hostname: $2}, $3}}}}"; }
+service() { echo "---"; echo "{apiVersion: v1, kind: Service, metadata: {name: $1}, spec: {selector: {app: $2}, $3}}"; }
 "#;
 const OUTSIDE: &str = "ip netns add outside
     ip link add link $(ip -o address show to 10.77.0.3 | cut -d ' ' -f 2) name wire netns outside type macvlan
@@ -42,11 +52,20 @@ pub fn tests() -> Vec<Test> {
         Test::new("refused", refused),
         Test::new("fields", fields),
         Test::new("scratch", scratch),
+        Test::new("older", meaning::older),
+        Test::new("registry", meaning::registry),
+        Test::new("names", meaning::names),
+        Test::new("storage", meaning::storage),
+        Test::new("probes", meaning::probes),
+        Test::new("ingress", shop::ingress),
+        Test::new("shop", shop::shop),
+        Test::new("claim", shop::claim),
         Test::new("replicas", replicas),
         Test::new("weights", weights),
         Test::new("update", traffic::update),
         Test::new("restarts", traffic::restarts),
         Test::new("firewall", firewall),
+        Test::new("flicker", flicker),
         Test::new("cut", cut),
         Test::new("power", power),
         Test::new("deleted", deleted),
@@ -325,6 +344,25 @@ fn firewall(cluster: &Cluster) -> Result<()> {
         holder,
         "nft list table inet netavark; nft delete table inet site",
     )
+}
+
+/// Without a quorum, the holder loses its link for some seconds, and then its proxy.
+fn flicker(cluster: &Cluster) -> Result<()> {
+    let holder = deployed(cluster)?;
+    let others = [if holder == N1 { N2 } else { N1 }, N3];
+    cluster.on_all(&others, |on| sh(cluster, on, "systemctl stop ssid"))?;
+    until(cluster, holder, "refused '' ssictl get pods")?;
+    let link = "wire=$(ip -o address show to 10.77.0.0/28 | cut -d ' ' -f 2); ip link set $wire down; sleep 10; ip link set $wire up";
+    for fault in [link, "pkill -9 -f 'haproxy.*unum-pod[s]'; sleep 10"] {
+        sh(cluster, holder, fault)?;
+        until(
+            cluster,
+            N3,
+            "outside timeout 20 busybox wget -qO- http://$address",
+        )?;
+    }
+    cluster.on_all(&others, |on| sh(cluster, on, "systemctl start ssid"))?;
+    until(cluster, holder, "ssictl cluster status")
 }
 
 fn must_be_replaced(cluster: &Cluster, lost: Node) -> Result<()> {
