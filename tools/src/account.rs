@@ -271,6 +271,7 @@ fn add_user(socket: &Path, a: UserAdd) -> Result<(), Fail> {
         name: a.name.clone(),
         uid: a.uid,
         gid: None,
+        first_group: None,
         real_name: a.real_name,
         home: a.home,
         shell: a.shell,

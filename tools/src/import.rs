@@ -10,14 +10,30 @@ use std::time::SystemTime;
 use clap::Args;
 use unum_api::account::{
     AccountsReply, AddGroupParameters, AddUserParameters, AddedReply, PasswordHash,
-    SetMemberParameters,
+    SetMemberParameters, is_person,
 };
 
 use crate::fail::{Fail, printable};
 use crate::{ask, out};
 
-/// The numbers that Debian gives to people.
-const PEOPLE: std::ops::Range<u32> = 1000..60_000;
+/// Whether a UID or GID is neither one of the system, nor that of `nobody`.
+fn is_of_people(id: &str) -> bool {
+    id.parse().is_ok_and(is_person)
+}
+
+/// The text of an account file. A real name that is not UTF-8 is taken as Latin-1, which older systems wrote. In other fields,
+/// such bytes become U+FFFD.
+fn decode(bytes: &[u8]) -> String {
+    const REAL_NAME: usize = 4;
+    let field = |(place, field): (usize, &[u8])| match str::from_utf8(field) {
+        Err(_) if place == REAL_NAME => field.iter().copied().map(char::from).collect(),
+        _ => String::from_utf8_lossy(field).into_owned(),
+    };
+    let line = |line: &[u8]| {
+        Vec::from_iter(line.split(|byte| *byte == b':').enumerate().map(field)).join(":")
+    };
+    Vec::from_iter(bytes.split(|byte| *byte == b'\n').map(line)).join("\n")
+}
 
 /// `ssictl user import`.
 #[derive(Args, Debug)]
@@ -36,7 +52,10 @@ struct Files<'a> {
 /// Adds each user to the cluster, and the groups of people that the user is in. Prints what became of them, and what
 /// to do about those who were refused.
 pub(crate) fn import(socket: &Path, a: &UserImport) -> Result<(), Fail> {
-    let read = |path: &str| fs::read_to_string(path).map_err(|e| Fail::unreadable(path, &e));
+    let read = |path: &str| {
+        let bytes = fs::read(path).map_err(|e| Fail::unreadable(path, &e));
+        bytes.map(|bytes| decode(&bytes))
+    };
     let (passwd, group) = (read("/etc/passwd")?, read("/etc/group")?);
     let shadow = read("/etc/shadow")?;
     let files = Files {
@@ -52,17 +71,20 @@ fn take_over(socket: &Path, files: &Files<'_>, names: &[String]) -> Result<(), F
     let users = users(files, today());
     let cluster: AccountsReply = ask::once(socket, "Accounts", &serde_json::json!({}))?;
     if let Some(name) = names.iter().find(|name| !users.contains_key(*name)) {
-        let text = format!("/etc/passwd has no user {name} with a UID from 1000 to 59999");
+        let text = format!("/etc/passwd has no user {name} with a UID from 1000 on");
         return Err(Fail::said(text, ""));
     }
     let mut refused = 0;
     let mut groups = BTreeMap::<String, Vec<String>>::new();
+    // A first group may be that of another user, who must come first.
+    let mut users = Vec::from_iter(users);
+    users.sort_by_key(|(name, _)| !has_own_group(files, name));
     for (name, user) in users {
         if !names.is_empty() && !names.contains(&name) {
             continue;
         }
         let uid = number_of(files.passwd, &name).and_then(|uid| uid.parse().ok());
-        if !report(&name, add_user(socket, &cluster, &name, uid, user))? {
+        if !report(&name, add_user(socket, files, &cluster, &name, uid, user))? {
             refused += 1;
             continue;
         }
@@ -102,6 +124,7 @@ fn take_over(socket: &Path, files: &Files<'_>, names: &[String]) -> Result<(), F
 /// Adds a user, without further groups, unless the cluster has that one. Returns what there is to say about the user.
 fn add_user(
     socket: &Path,
+    files: &Files<'_>,
     cluster: &AccountsReply,
     name: &str,
     uid: Option<u32>,
@@ -111,12 +134,25 @@ fn add_user(
         return compare("user", known.uid, uid);
     }
     let user = user?;
+    if let Some(group) = &user.parameters.first_group
+        && user.parameters.gid.is_some_and(is_person)
+        && !has_own_group(files, group)
+    {
+        add_group(socket, cluster, group, user.parameters.gid)?;
+    }
     let reply: AddedReply = ask::once(socket, "AddUser", &user.parameters)?;
     let but = match user.left_out.is_empty() {
         true => String::new(),
         false => format!(", but is in {} only here", user.left_out.join(", ")),
     };
-    Ok(format!("({}) exists on all nodes{but}", reply.number))
+    let group = user.parameters.first_group;
+    let group = group.map_or(String::new(), |name| {
+        format!(" with the first group {name}")
+    });
+    Ok(format!(
+        "({}) exists on all nodes{group}{but}",
+        reply.number
+    ))
 }
 
 /// As [`add_user`], for a group.
@@ -153,6 +189,7 @@ fn report(account: &str, added: Result<String, Fail>) -> Result<bool, Fail> {
         Err(fail) if fail.reason().is_some() => fail,
         Err(fail) => return Err(fail),
     };
+    let account = printable(account);
     out::line(&format!("{account} stays as it is: {}", advice(&fail)))?;
     Ok(false)
 }
@@ -180,8 +217,8 @@ fn advice(fail: &Fail) -> String {
 #[derive(Debug)]
 struct Found {
     parameters: AddUserParameters,
-    /// The groups of the system that the user is in. They give rights such as those of `sudo`, which a user of one machine
-    /// must not get on all.
+    /// The groups of the system and of other users that the user is in. They give rights such as those of `sudo`, which a user of
+    /// one machine must not get on all.
     left_out: Vec<String>,
 }
 
@@ -195,20 +232,27 @@ fn today() -> i64 {
 fn users(files: &Files<'_>, today: i64) -> BTreeMap<String, Result<Found, Fail>> {
     let lines = files.passwd.lines().map(|l| l.split(':').collect());
     let found = lines.filter_map(|fields: Vec<&str>| {
-        let [name, _, uid, gid, real_name, home, shell] = fields[..] else {
-            return None;
-        };
-        let uid: u32 = uid.parse().ok().filter(|uid| PEOPLE.contains(uid))?;
-        let own_group = number_of(files.group, name);
-        if own_group.is_none_or(|own| own != gid) {
-            let fail = Fail::refused(
-                "other-group",
-                format!(
-                    "its first group has another name. To change that: `groupadd {name}; usermod -g {name} {name}`"
-                ),
+        let (name, uid) = (
+            *fields.first()?,
+            fields.get(2).filter(|id| is_of_people(id))?,
+        );
+        let unfit = |code, text| Some((name.to_owned(), Err(Fail::refused(code, text))));
+        let (&[_, _, _, gid, real_name, home, shell], Ok(uid)) = (&fields[..], uid.parse()) else {
+            return unfit(
+                "bad-request",
+                "its line in /etc/passwd does not have seven fields",
             );
-            return Some((name.to_owned(), Err(fail)));
+        };
+        if [home, shell]
+            .iter()
+            .any(|path| path.contains(char::REPLACEMENT_CHARACTER))
+        {
+            return unfit("path-invalid", "the path of its home or shell is not UTF-8");
         }
+        let first_group = match first_group(files, name, gid) {
+            Ok(group) => group,
+            Err(fail) => return Some((name.to_owned(), Err(fail))),
+        };
         if let Some(limit) = limit(files.shadow, name, today) {
             return Some((name.to_owned(), Err(Fail::refused("limited", limit))));
         }
@@ -217,6 +261,7 @@ fn users(files: &Files<'_>, today: i64) -> BTreeMap<String, Result<Found, Fail>>
             name: name.to_owned(),
             uid: Some(uid),
             gid: gid.parse().ok(),
+            first_group,
             // The room and telephone numbers that adduser(8) asks for are not taken over.
             real_name: real_name.split(',').next().map(str::to_owned),
             home: Some(home.to_owned()),
@@ -257,23 +302,42 @@ fn number_of<'a>(file: &'a str, name: &str) -> Option<&'a str> {
     lines.find_map(|mut fields| (fields.next() == Some(name)).then(|| fields.nth(1))?)
 }
 
-/// The further groups of a user: those that can be taken over, and those of the system. Groups of other users are left out.
+/// Whether there is a user with this name, whose first group has the same name.
+fn has_own_group(files: &Files<'_>, name: &str) -> bool {
+    let mut lines = files.passwd.lines().map(|line| line.split(':'));
+    let gid = lines.find_map(|mut fields| (fields.next() == Some(name)).then(|| fields.nth(2))?);
+    gid.is_some_and(|gid| number_of(files.group, name) == Some(gid) && is_of_people(gid))
+}
+
+/// The name of the first group of a user who has none of their own.
+fn first_group(files: &Files<'_>, user: &str, gid: &str) -> Result<Option<String>, Fail> {
+    if has_own_group(files, user) {
+        return Ok(None);
+    }
+    let mut lines = files.group.lines().map(|line| line.split(':'));
+    let name = lines.find_map(|mut fields| fields.next().filter(|_| fields.nth(1) == Some(gid)));
+    let name = name.filter(|_| gid != "0").ok_or_else(|| {
+        let text = format!(
+            "its first group is that of root, or has no name. To change that: `groupadd {user}; usermod -g {user} {user}`"
+        );
+        Fail::refused("other-group", text)
+    })?;
+    Ok(Some(name.to_owned()))
+}
+
+/// The further groups of a user: those that can be taken over, and those of the system or of other users.
 fn groups_of(files: &Files<'_>, user: &str) -> (Vec<String>, Vec<String>) {
-    let is_user = |name: &str| {
-        let mut users = files.passwd.lines().map(|line| line.split(':').next());
-        users.any(|user| user == Some(name))
-    };
     let (mut people, mut system) = (Vec::new(), Vec::new());
     for line in files.group.lines() {
         let fields: Vec<&str> = line.split(':').collect();
         let [name, _, gid, members] = fields[..] else {
             continue;
         };
-        if is_user(name) || !members.split(',').any(|member| member == user) {
+        let is_own = || has_own_group(files, name);
+        if !members.split(',').any(|member| member == user) || name == user && is_own() {
             continue;
         }
-        let is_of_people = gid.parse().is_ok_and(|gid| PEOPLE.contains(&gid));
-        let list = if is_of_people {
+        let list = if is_of_people(gid) && !is_own() {
             &mut people
         } else {
             &mut system
@@ -368,19 +432,32 @@ mod tests {
             shadow: "root:*:1::::::\nanna:$y$hash:1:0:::::\nben:!$y$hash:1::::::\n",
         };
         let mut all = users(&files, 20_000);
-        assert_eq!(all.keys().collect::<Vec<_>>(), ["anna", "ben"]);
+        assert_eq!(all.keys().collect::<Vec<_>>(), ["anna", "ben", "short"]);
+        assert!(all["short"].is_err());
         let Found {
             parameters: anna,
             left_out,
         } = all.remove("anna").unwrap().unwrap();
         assert_eq!((anna.uid, anna.gid), (Some(1000), Some(1001)));
         assert_eq!(anna.real_name.as_deref(), Some("Anna"));
-        assert_eq!(groups_of(&files, "anna").0, ["team"]);
+        assert_eq!(groups_of(&files, "anna").0, ["team", "ben"]);
         assert_eq!(left_out, ["sudo"]);
         assert_eq!(anna.password, Some(PasswordHash("$y$hash".to_owned())));
-        let ben = all.remove("ben").unwrap().unwrap_err();
-        assert!(ben.message().contains("groupadd ben"), "{ben:?}");
+        let ben = all.remove("ben").unwrap().unwrap().parameters;
+        assert_eq!(ben.first_group.as_deref(), Some("users"));
         assert_eq!(hash_of(files.shadow, "ben"), None);
+    }
+
+    #[test]
+    fn only_a_real_name_is_read_as_latin_1() {
+        let files = Files {
+            passwd: &decode(b"a:x:1000:100:M\xfcller:/a:/s\nb:x:1001:100:\xc3\x84:/b:/s\nc:x:1002:100::/\xfc:/s\n"),
+            group: "users:x:100:\n",
+            shadow: "",
+        };
+        let all = users(&files, 0).into_values();
+        let names = all.map(|user| user.ok()?.parameters.real_name);
+        assert!(names.eq([Some("Müller".into()), Some("Ä".into()), None]));
     }
 
     #[test]

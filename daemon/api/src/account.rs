@@ -42,9 +42,12 @@ pub struct AddUserParameters {
     /// Number of the user; without it, the cluster chooses one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<u32>,
-    /// Number of the group with the name of the user; without it, that of the user.
+    /// Number of the first group; without it, that of the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gid: Option<u32>,
+    /// Name of the first group, which exists already; without it, the user gets a group of the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_group: Option<String>,
     /// Real name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub real_name: Option<String>,
@@ -156,8 +159,11 @@ pub struct User {
     pub name: String,
     /// Number of the user.
     pub uid: u32,
-    /// Number of the group with the name of the user.
+    /// Number of the first group.
     pub gid: u32,
+    /// Its name, unless the user has a group of the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_group: Option<String>,
     /// Real name; may be empty.
     pub real_name: String,
     /// Home directory.

@@ -177,7 +177,7 @@ impl ClusterAccounts {
         Ok(self.accounts_of_nodes().await?.with_user(name))
     }
 
-    /// Adds a user, and the group with the same name. `user` has the numbers 0 if any number will do.
+    /// Adds a user, and a group with the same name unless there is another first one. `user` has the numbers 0 if any number will do.
     ///
     /// # Errors
     /// Returns the reason if the user was not added.
@@ -188,7 +188,8 @@ impl ClusterAccounts {
                 Self::check_group(cluster, nodes, group)?;
             }
             nodes.check(Kind::User, name, wanted)?;
-            nodes.check(Kind::Group, name, wanted.map(|_| user.gid))?;
+            let group = user.first_group.as_deref().unwrap_or(name);
+            nodes.check(Kind::Group, group, wanted.map(|_| user.gid))?;
             let user = User {
                 uid,
                 gid: wanted.map_or(uid, |_| user.gid),

@@ -15,7 +15,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
-use unum_state::accounts::Accounts as OfCluster;
+use unum_state::accounts::{Accounts as OfCluster, is_number};
 
 use crate::base::command;
 use crate::base::name_service;
@@ -31,9 +31,6 @@ pub const MAX_NAME_BYTES: usize = 64;
 const LOOK_UP_IN: Duration = Duration::from_secs(5);
 /// Longest wait for a directory service that is asked for all accounts of the cluster.
 const CHECK_IN: Duration = Duration::from_secs(30);
-/// The numbers that Debian gives to people and their groups. Lower ones belong to the system, and differ between
-/// machines on which packages were installed in another order.
-const PEOPLE: std::ops::Range<u32> = 1000..60_000;
 
 /// Whether `name` can be the name of an account. Names come from other nodes, and are shown to people.
 pub fn is_name(name: &str) -> bool {
@@ -136,8 +133,6 @@ impl Accounts {
     /// When a directory service does not answer.
     pub fn with_directories(mut self, of_cluster: &OfCluster) -> io::Result<Self> {
         let users = of_cluster.users().iter();
-        let groups = of_cluster.groups().iter().map(|(name, gid)| (name, *gid));
-        let own_groups = users.clone().map(|(name, user)| (name, user.gid));
         let keys = |all: &mut dyn Iterator<Item = (&String, u32)>| -> Vec<String> {
             all.flat_map(|(name, id)| [name.clone(), id.to_string()])
                 .collect()
@@ -151,7 +146,7 @@ impl Accounts {
             (
                 Kind::Group,
                 &mut self.groups,
-                keys(&mut groups.chain(own_groups)),
+                keys(&mut of_cluster.all_groups()),
             ),
         ] {
             let services = name_service::directories(kind.database());
@@ -216,7 +211,7 @@ fn in_files(kind: Kind) -> List {
 /// Adds accounts that have user records. The C library looks for them last.
 fn add_records(all: &mut List, records: impl Iterator<Item = (u32, String, bool)>) {
     for (id, name, _) in records.filter(|(_, name, _)| is_name(name)) {
-        let is_for_people = PEOPLE.contains(&id);
+        let is_for_people = is_number(id);
         all.entry(id).or_insert(Account {
             name,
             is_for_people,
@@ -242,7 +237,7 @@ fn parse(kind: Kind, text: &str) -> List {
         }
         let members = fields.next().is_some_and(|m| !m.trim().is_empty());
         let is_for_people =
-            PEOPLE.contains(&id) || kind == Kind::Group && (members || name == ADMINISTRATORS);
+            is_number(id) || kind == Kind::Group && (members || name == ADMINISTRATORS);
         all.entry(id).or_insert_with(|| Account {
             name: name.to_owned(),
             is_for_people,

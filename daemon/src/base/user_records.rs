@@ -78,12 +78,10 @@ pub struct Written {
 fn of_same_accounts(kept: BTreeSet<String>, accounts: &OfCluster) -> BTreeSet<String> {
     let users = accounts.users().iter();
     let of_users = users.map(|(name, user)| (Kind::User, name, user.uid));
-    let users = accounts.users().iter();
-    let own_groups = users.map(|(name, user)| (Kind::Group, name, user.gid));
-    let groups = accounts.groups().iter();
-    let groups = groups.map(|(name, gid)| (Kind::Group, name, *gid));
+    let groups = accounts.all_groups();
+    let groups = groups.map(|(name, gid)| (Kind::Group, name, gid));
     let mut same = BTreeSet::new();
-    for (kind, name, id) in of_users.chain(own_groups).chain(groups) {
+    for (kind, name, id) in of_users.chain(groups) {
         let suffix = kind.suffix();
         let files = [format!("{name}{suffix}"), format!("{id}{suffix}")];
         if !files.iter().all(|file| kept.contains(file)) {
@@ -196,9 +194,10 @@ fn entries(accounts: &OfCluster, machine: &Machine) -> (Entries, Vec<LeftOut>) {
     let mut secrets = Vec::new();
     let mut members = Vec::new();
     for (name, user) in accounts.users() {
+        let group = user.first_group.as_ref().unwrap_or(name);
         let places = [
             machine.place(Kind::User, name, user.uid),
-            machine.place(Kind::Group, name, user.gid),
+            machine.place(Kind::Group, group, user.gid),
         ];
         if places.contains(&Place::Taken) {
             left_out.push(leave_out(Kind::User, name, user.uid));
@@ -208,7 +207,7 @@ fn entries(accounts: &OfCluster, machine: &Machine) -> (Entries, Vec<LeftOut>) {
             add(Kind::User, name, user.uid, user_record(name, user));
             secrets.push((name, user));
         }
-        if places[1] == Place::Free {
+        if places[1] == Place::Free && user.first_group.is_none() {
             add(Kind::Group, name, user.gid, group_record(name, user.gid));
         }
         let groups = user.groups.iter().filter(|g| !strange_groups.contains(g));

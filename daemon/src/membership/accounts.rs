@@ -204,7 +204,15 @@ impl Membership {
     /// # Errors
     /// Returns the reason if the change was not made; [`Failure::Unavailable`] without a majority.
     pub async fn change_accounts(&self, change: Change) -> Result<(), Failure> {
-        self.check_format(&*self.read().await?)?;
+        let state = self.read().await?;
+        self.check_format(&state)?;
+        let is_taken_in = |format| (*state.accounts).clone().apply(format, &change).is_ok();
+        if state.format < Format::FOURTH
+            && !is_taken_in(state.format)
+            && is_taken_in(Format::FOURTH)
+        {
+            self.must_have_format(&state, Format::FOURTH)?;
+        }
         self.propose(Command::Account(change)).await?;
         let present = Arc::clone(&self.read().await?.accounts);
         let mut written = self.user_records.written.subscribe();
@@ -220,7 +228,12 @@ impl Membership {
 
     /// Checks that all nodes know the commands for accounts and ssh.
     pub(super) fn check_format(&self, state: &State) -> Result<(), Failure> {
-        if state.format >= Format::THIRD {
+        self.must_have_format(state, Format::THIRD)
+    }
+
+    /// Refuses until the upgrade to a release with this format is finished.
+    pub(crate) fn must_have_format(&self, state: &State, format: Format) -> Result<(), Failure> {
+        if state.format >= format {
             return Ok(());
         }
         let upgrade = self.upgrade(state).map(|u| u.to_string());

@@ -43,6 +43,7 @@ impl Caller {
             name: name.clone(),
             uid: u.uid,
             gid: u.gid,
+            first_group: u.first_group.clone(),
             real_name: u.real_name.clone(),
             home: u.home.clone(),
             shell: u.shell.clone(),
@@ -64,8 +65,13 @@ impl Caller {
                 return Err(Failure::declined("no-shell", text));
             }
             let uid = number(p.uid)?;
+            if p.first_group.is_some() && p.gid.is_none() {
+                let text = "a user with another first group needs a UID and a GID";
+                return Err(Failure::declined("account-number-invalid", text));
+            }
             let user = User {
                 uid,
+                first_group: p.first_group,
                 gid: match number(p.gid)? {
                     0 => uid,
                     gid if uid == 0 => return Err(refused_gid(gid)),

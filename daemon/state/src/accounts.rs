@@ -2,23 +2,23 @@
 
 //! The accounts of the cluster: users and groups that have the same names and numbers on all nodes.
 //!
-//! Each user has a group with the name of the user, like the users that Debian's adduser(8) makes. A user can also be a
+//! A user has a group of the same name, as Debian's adduser(8) makes it, or names another first group. A user can also be a
 //! member of groups that are no accounts of the cluster, such as `sudo`. Only their names count: such a group may have
 //! other numbers on other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
+
+use crate::Format;
 
 #[cfg(test)]
 mod tests;
 
 /// The numbers for new accounts. Each machine gives its own users and groups numbers from 1000 upwards.
 pub const NEW_NUMBERS: RangeInclusive<u32> = 20_000..=29_999;
-/// The numbers that an account of the cluster can have: those that Debian gives to people.
-pub const NUMBERS: Range<u32> = 1000..60_000;
 /// Maximum number of users.
 pub const MAX_USERS: usize = 1000;
 /// Maximum number of groups, without those of the users.
@@ -49,8 +49,11 @@ impl fmt::Debug for PasswordHash {
 pub struct User {
     /// User ID.
     pub uid: u32,
-    /// ID of the group that has the name of the user.
+    /// ID of the first group.
     pub gid: u32,
+    /// Name of the first group, unless the user has a group of the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_group: Option<String>,
     /// Real name; may be empty.
     pub real_name: String,
     /// Path of the home directory.
@@ -67,7 +70,7 @@ pub struct User {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Command {
-    /// Add a user, and a group with the same name.
+    /// Add a user, and a group with the same name unless the user has another first group.
     AddUser {
         /// Name of the user.
         name: String,
@@ -121,14 +124,14 @@ pub enum Command {
 pub enum Refusal {
     /// The name is invalid.
     #[error(
-        "the name of a user or group has 1 to 31 of a to z, 0 to 9, `-` and `_`, and does not begin with a digit or `-`"
+        "the name of a user or group has 1 to 31 letters, digits, `.`, `-` and `_`, and begins with a letter or `_`"
     )]
     NameInvalid,
     /// Another user or group has this name.
     #[error("the cluster has a user or group of that name already")]
     NameTaken,
     /// The number is invalid.
-    #[error("a UID or GID is 1000 to 59999")]
+    #[error("a UID or GID is 1000 to 59999, or 65536 to 2147483647")]
     NumberInvalid,
     /// Another user or group has this number.
     #[error("the cluster has a user or group with that ID already")]
@@ -155,6 +158,9 @@ pub enum Refusal {
         "a cluster has at most 1000 users and 1000 other groups, and a user is in at most 64 of them"
     )]
     Full,
+    /// The group is the first one of a user.
+    #[error("that is the first group of another user, who must be removed first")]
+    GroupInUse,
 }
 
 impl Refusal {
@@ -171,6 +177,7 @@ impl Refusal {
             Refusal::NoUser => "no-user",
             Refusal::NoGroup => "no-group",
             Refusal::Full => "accounts-full",
+            Refusal::GroupInUse => "group-in-use",
         }
     }
 }
@@ -200,8 +207,10 @@ impl Accounts {
             ..Self::default()
         };
         part.users.retain(|name, user| is_named(name, user.uid));
-        part.groups
-            .retain(|name, _| part.users.values().any(|user| user.groups.contains(name)));
+        part.groups.retain(|name, _| {
+            let mut users = part.users.values();
+            users.any(|user| user.groups.contains(name) || user.first_group.as_ref() == Some(name))
+        });
         part
     }
 
@@ -231,6 +240,13 @@ impl Accounts {
         &self.groups
     }
 
+    /// The names and numbers of all groups, also of those that users have of their own.
+    pub fn all_groups(&self) -> impl Iterator<Item = (&String, u32)> {
+        let own = self.users.iter().filter(|(_, u)| u.first_group.is_none());
+        let others = self.groups.iter().map(|(name, gid)| (name, *gid));
+        others.chain(own.map(|(name, user)| (name, user.gid)))
+    }
+
     /// A number for a new account that no user and no group has or had. `is_taken` says whether a number is used outside
     /// of the cluster's accounts.
     pub fn free_number(&self, is_taken: impl Fn(u32) -> bool) -> Option<u32> {
@@ -244,15 +260,18 @@ impl Accounts {
         of_users.any(|n| n == number) || self.groups.values().any(|gid| *gid == number)
     }
 
-    /// Applies a change.
+    /// Applies a change by the rules of a format.
     ///
     /// # Errors
     /// The reason why the change is refused. Nothing has changed then.
-    pub fn apply(&mut self, command: &Command) -> Result<(), Refusal> {
+    pub fn apply(&mut self, format: Format, command: &Command) -> Result<(), Refusal> {
         match command {
-            Command::AddUser { name, user } => self.add_user(name, user),
+            Command::AddUser { name, user } => self.add_user(format, name, user),
             Command::RemoveUser { name, uid } => match self.users.get(name) {
                 Some(user) if user.uid != *uid => Err(Refusal::NoUser),
+                Some(user) if user.first_group.is_none() && self.is_first_group(name) => {
+                    Err(Refusal::GroupInUse)
+                }
                 _ => {
                     if let Some(user) = self.users.remove(name) {
                         self.added.remove(name);
@@ -271,10 +290,11 @@ impl Accounts {
                 user.ok_or(Refusal::NoUser)?.password.clone_from(password);
                 Ok(())
             }
-            Command::AddGroup { name, gid } => self.add_group(name, *gid),
+            Command::AddGroup { name, gid } => self.add_group(format, name, *gid),
             Command::RemoveGroup { name, gid } => match self.groups.get(name) {
                 Some(group) if group != gid => Err(Refusal::NoGroup),
                 None => Ok(()),
+                Some(_) if self.is_first_group(name) => Err(Refusal::GroupInUse),
                 Some(_) => {
                     self.groups.remove(name);
                     self.note_former([*gid]);
@@ -288,24 +308,33 @@ impl Accounts {
                 user,
                 group,
                 is_member,
-            } => self.set_member(user, group, *is_member),
+            } => self.set_member(format, user, group, *is_member),
         }
     }
 
-    fn add_user(&mut self, name: &str, user: &User) -> Result<(), Refusal> {
+    fn add_user(&mut self, format: Format, name: &str, user: &User) -> Result<(), Refusal> {
         if self.users.get(name) == Some(user) {
             return Ok(());
         }
-        self.name_is_free(name)?;
-        for number in [user.uid, user.gid] {
-            self.number_is_free(number)?;
+        check_name(format, name)?;
+        if self.users.contains_key(name) || user.first_group.is_none() && self.has_group(name) {
+            return Err(Refusal::NameTaken);
+        }
+        let has_uid = self.users.values().any(|other| other.uid == user.uid);
+        self.number_is_free(format, user.uid, has_uid)?;
+        match &user.first_group {
+            None => self.gid_is_free(format, user.gid)?,
+            Some(group) => self.check_first_group(format, group, user.gid)?,
         }
         check_path(&user.home)?;
         check_path(&user.shell)?;
         check_real_name(&user.real_name)?;
         check_password(user.password.as_ref())?;
         for group in &user.groups {
-            self.check_membership(name, group)?;
+            self.check_membership(format, group)?;
+            if group == name && user.first_group.is_none() {
+                return Err(Refusal::NoGroup);
+            }
         }
         if self.users.len() >= MAX_USERS || user.groups.len() > MAX_GROUPS_OF_USER {
             return Err(Refusal::Full);
@@ -316,12 +345,15 @@ impl Accounts {
         Ok(())
     }
 
-    fn add_group(&mut self, name: &str, gid: u32) -> Result<(), Refusal> {
+    fn add_group(&mut self, format: Format, name: &str, gid: u32) -> Result<(), Refusal> {
         if self.groups.get(name) == Some(&gid) {
             return Ok(());
         }
-        self.name_is_free(name)?;
-        self.number_is_free(gid)?;
+        check_name(format, name)?;
+        if self.has_group(name) {
+            return Err(Refusal::NameTaken);
+        }
+        self.gid_is_free(format, gid)?;
         if self.groups.len() >= MAX_GROUPS {
             return Err(Refusal::Full);
         }
@@ -329,9 +361,18 @@ impl Accounts {
         Ok(())
     }
 
-    fn set_member(&mut self, name: &str, group: &str, is_member: bool) -> Result<(), Refusal> {
+    fn set_member(
+        &mut self,
+        format: Format,
+        name: &str,
+        group: &str,
+        is_member: bool,
+    ) -> Result<(), Refusal> {
         if is_member {
-            self.check_membership(name, group)?;
+            self.check_membership(format, group)?;
+            if group == name && !self.users.contains_key(name) {
+                return Err(Refusal::NoGroup);
+            }
         }
         let user = self.users.get_mut(name).ok_or(Refusal::NoUser)?;
         if !is_member {
@@ -346,27 +387,49 @@ impl Accounts {
     }
 
     /// Nobody can be a member of the group of a user, who would be surprised.
-    fn check_membership(&self, user: &str, group: &str) -> Result<(), Refusal> {
-        check_name(group)?;
-        match group == user || self.users.contains_key(group) {
-            true => Err(Refusal::NoGroup),
-            false => Ok(()),
+    fn check_membership(&self, format: Format, group: &str) -> Result<(), Refusal> {
+        check_name(format, group)?;
+        match self.users.get(group) {
+            Some(user) if user.first_group.is_none() => Err(Refusal::NoGroup),
+            _ => Ok(()),
         }
     }
 
-    fn name_is_free(&self, name: &str) -> Result<(), Refusal> {
-        check_name(name)?;
-        match self.users.contains_key(name) || self.groups.contains_key(name) {
-            true => Err(Refusal::NameTaken),
-            false => Ok(()),
-        }
+    /// A first group is one of the cluster, or one of the system such as `users`, but not that of root.
+    fn check_first_group(&self, format: Format, name: &str, gid: u32) -> Result<(), Refusal> {
+        check_name(format, name)?;
+        let is_known = match self.all_groups().find(|group| group.0 == name) {
+            Some(group) => group.1 == gid,
+            None => gid != 0 && !is_number(gid) && gid < u32::from(u16::MAX),
+        };
+        (is_known && format >= Format::FOURTH)
+            .then_some(())
+            .ok_or(Refusal::NoGroup)
     }
 
-    fn number_is_free(&self, number: u32) -> Result<(), Refusal> {
-        match (NUMBERS.contains(&number), self.has_number(number)) {
-            (false, _) => Err(Refusal::NumberInvalid),
-            (true, true) => Err(Refusal::NumberTaken),
-            (true, false) => Ok(()),
+    fn has_group(&self, name: &str) -> bool {
+        self.all_groups().any(|group| group.0 == name)
+    }
+
+    fn is_first_group(&self, name: &str) -> bool {
+        let mut users = self.users.values();
+        users.any(|user| user.first_group.as_deref() == Some(name))
+    }
+
+    fn gid_is_free(&self, format: Format, gid: u32) -> Result<(), Refusal> {
+        self.number_is_free(format, gid, self.all_groups().any(|group| group.1 == gid))
+    }
+
+    /// `is_taken` says whether an account of the same kind has the number. In older formats, users and groups share the numbers
+    /// below 60000.
+    fn number_is_free(&self, format: Format, number: u32, is_taken: bool) -> Result<(), Refusal> {
+        let is_older = format < Format::FOURTH;
+        if !is_number(number) || is_older && number >= 60_000 {
+            Err(Refusal::NumberInvalid)
+        } else if is_taken || is_older && self.has_number(number) {
+            Err(Refusal::NumberTaken)
+        } else {
+            Ok(())
         }
     }
 
@@ -376,10 +439,16 @@ impl Accounts {
     }
 }
 
+/// Whether an account of the cluster can have this UID or GID. Debian and systemd reserve the others.
+pub fn is_number(number: u32) -> bool {
+    matches!(number, 1000..60_000 | 65_536..0x8000_0000)
+}
+
 /// Checks the name of a user or group. It becomes the name of a file.
-fn check_name(name: &str) -> Result<(), Refusal> {
-    let is_first = |b: &u8| matches!(b, b'a'..=b'z' | b'_');
-    let is_other = |b: &u8| is_first(b) || matches!(b, b'0'..=b'9' | b'-');
+fn check_name(format: Format, name: &str) -> Result<(), Refusal> {
+    let is_wide = format >= Format::FOURTH;
+    let is_first = |b: &u8| matches!(b, b'a'..=b'z' | b'_') || is_wide && b.is_ascii_uppercase();
+    let is_other = |b: &u8| is_first(b) || matches!(b, b'0'..=b'9' | b'-') || is_wide && *b == b'.';
     let bytes = name.as_bytes();
     let good = bytes.len() <= MAX_NAME_BYTES
         && bytes.first().is_some_and(is_first)

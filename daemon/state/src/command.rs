@@ -283,6 +283,11 @@ impl Command {
     pub(super) fn format(&self) -> Format {
         match self {
             Command::Found { format, .. } | Command::Join { format, .. } => *format,
+            Command::Account(crate::accounts::Command::AddUser { user, .. })
+                if user.first_group.is_some() =>
+            {
+                Format::FOURTH
+            }
             Command::Readdress { .. }
             | Command::Lock(lock::Command::Lengthen { .. })
             | Command::Account(_)

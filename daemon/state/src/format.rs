@@ -19,10 +19,12 @@ impl Format {
     /// The oldest format that this release knows. Its states and commands have no field for the format.
     pub const OLDEST: Self = Self(2);
     /// The newest format that this release knows. New clusters begin with it.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(4);
 
     /// Since this format, the addresses of nodes and the lease times of sessions can change, and there are accounts.
     pub const THIRD: Self = Self(3);
+    /// Since this format, accounts follow passwd(5) in their names, IDs and first groups, and volumes have records of format 2.
+    pub const FOURTH: Self = Self(4);
 
     /// The number of the format.
     pub const fn number(self) -> u32 {
@@ -134,12 +136,14 @@ mod tests {
     #[test]
     fn a_machine_that_joins_at_the_same_time_must_know_the_format() {
         let mut state = older();
-        let raise = raise(&state, Format::NEWEST);
-        let mut old = join(candidate(3, 3));
-        let new = old.clone();
-        if let Command::Join { format, .. } = &mut old {
-            *format = Format::OLDEST;
-        }
+        let raise = raise(&state, Format::THIRD);
+        let [old, new] = [Format::OLDEST, Format::THIRD].map(|known| {
+            let mut command = join(candidate(3, 3));
+            if let Command::Join { format, .. } = &mut command {
+                *format = known;
+            }
+            command
+        });
         let meanwhile = Outcome::Refused(Refusal::ChangedMeanwhile);
         // The join is first: the proposer of the new format did not see that node.
         let mut joined = state.clone();

@@ -284,7 +284,7 @@ impl State {
                 Ok(Outcome::Done)
             }
             Command::Account(command) => {
-                Arc::make_mut(&mut self.accounts).apply(command)?;
+                Arc::make_mut(&mut self.accounts).apply(self.format, command)?;
                 Ok(Outcome::Done)
             }
         }

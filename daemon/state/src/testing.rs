@@ -28,6 +28,7 @@ pub fn user(uid: u32) -> User {
     User {
         uid,
         gid: uid,
+        first_group: None,
         real_name: String::new(),
         home: "/home/anna".to_owned(),
         shell: "/bin/sh".to_owned(),

@@ -29,7 +29,7 @@ use crate::moves::{hop, trip};
 /// The commit of the last release.
 pub(crate) const LAST: &str = "15ed100b";
 /// Whether this tree has a later format of the replicated state. Only then is there an upgrade to finish.
-const HAS_NEW_FORMAT: bool = false;
+const HAS_NEW_FORMAT: bool = true;
 /// Exit status of `vm/released` if the history of this tree does not contain the release.
 const NO_HISTORY: i32 = 3;
 /// Longest duration of building a release on a busy machine.

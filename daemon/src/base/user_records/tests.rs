@@ -12,6 +12,7 @@ fn user(uid: u32, groups: &[&str]) -> User {
     User {
         uid,
         gid: uid,
+        first_group: None,
         real_name: "Anna \"A\" Ö".to_owned(),
         home: "/home/anna".to_owned(),
         shell: "/bin/sh".to_owned(),
@@ -21,7 +22,7 @@ fn user(uid: u32, groups: &[&str]) -> User {
 }
 
 fn change(accounts: &mut OfCluster, change: Change) {
-    assert_eq!(accounts.apply(&change), Ok(()));
+    assert_eq!(accounts.apply(unum_state::Format::NEWEST, &change), Ok(()));
 }
 
 fn add(name: &str, user: User) -> Change {

@@ -102,7 +102,7 @@ fn open(release: &str, port: u16) -> [Value; 2] {
     for node in &all {
         wait_for("the present format", || {
             let state = node.membership().state();
-            state.format() == 3 && state.kv.get("new").is_some()
+            state.format() == 4 && state.kv.get("new").is_some()
         });
     }
     if let Some(accounts) = expected.get("Accounts") {

@@ -74,7 +74,7 @@ fn nodes_are_upgraded_one_after_the_other() {
         }
     }
     wait_for("the upgrade is finished", || {
-        all.iter().all(|node| format(node) == 3)
+        all.iter().all(|node| format(node) == 4)
     });
     work_together(&all, 3);
     assert_eq!(remark(&all[1]), None);
@@ -118,7 +118,7 @@ fn a_node_that_is_down_delays_the_end_of_an_upgrade() {
     let set: SetAddressesReply = one.call("SetAddresses", new).unwrap();
     assert!(!set.committed);
     let three = start(3);
-    wait_for("the upgrade is finished", || format(&three) == 3);
+    wait_for("the upgrade is finished", || format(&three) >= 3);
 }
 
 #[test]

@@ -378,14 +378,37 @@ fn history_of_the_rest() -> History {
     ];
     all.extend(account_commands().into_iter().map(Command::Account));
     let mut state = State::default();
-    let commands = all
-        .iter()
-        .map(|c| (json(c), json(&state.apply(c))))
-        .collect();
+    let mut commands = Vec::from_iter(all.iter().map(|c| (json(c), json(&state.apply(c)))));
+    let (to, epoch) = (Format::FOURTH, state.epoch);
+    let later = accounts_as_in_passwd().map(Command::Account);
+    for command in [Command::RaiseFormat { to, epoch }].iter().chain(&later) {
+        commands.push((json(command), json(&state.apply(command))));
+    }
     History {
         commands,
         state: json(&state),
     }
+}
+
+/// What the fourth format adds to [`account_commands`].
+fn accounts_as_in_passwd() -> [accounts::Command; 4] {
+    let add = |name: &str, uid, gid, first_group: Option<&str>| accounts::Command::AddUser {
+        name: name.into(),
+        user: accounts::User {
+            gid,
+            first_group: first_group.map(Into::into),
+            ..user(uid)
+        },
+    };
+    [
+        add("John.Doe", 20_002, 20_001, None),
+        add("carl", 100_234, 100, Some("users")),
+        add("dora", 3001, 20_003, Some("team")),
+        accounts::Command::RemoveGroup {
+            name: "team".into(),
+            gid: 20_003,
+        },
+    ]
 }
 
 /// Run this when the newest format, which must not be released, gets a command.

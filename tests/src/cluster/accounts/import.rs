@@ -51,5 +51,33 @@ pub(crate) fn import(cluster: &Cluster) -> Result<()> {
     cluster.sh(N1, "userdel ben")?;
     knows(N1)?;
     let remove = "ssictl user rm ben && ssictl user rm user && rm -r /home/ben && id user";
-    cluster.sh(N1, remove).map(drop)
+    cluster.sh(N1, remove)?;
+    as_useradd_makes_them(cluster)
+}
+
+/// After one `groupadd`, the GID of each new user is the UID of the next. Others have names, IDs and first groups of all kinds.
+fn as_useradd_makes_them(cluster: &Cluster) -> Result<()> {
+    const NAMES: &str = "ann bea cat john.doe large muller pupil";
+    let make = format!(
+        r#"set -e; useradd -u 3000 first; groupadd lab; for name in ann bea cat; do useradd $name; done
+        useradd -g users john.doe; useradd -u 100234 large 2>&1; useradd -g lab pupil; useradd -g root rooted
+        useradd -c MULLER muller; LC_ALL=C sed -i "s/MULLER/M$(printf '\374')ller/" /etc/passwd
+        if ssictl user import {NAMES} rooted >/tmp/said; then false; fi
+        grep -c 'exists on all nodes' /tmp/said | grep -qx 7 && grep -q '^rooted stays as it is' /tmp/said || cat /tmp/said"#
+    );
+    let said = cluster.sh(N1, &make)?;
+    ensure!(!said.contains("nodes"), "{said}");
+    let ids = format!("for name in {NAMES}; do id $name; done; true");
+    let want = cluster.sh(N1, &ids)?;
+    eventually(TAKEN_OVER, || {
+        let said = cluster.sh(N2, &ids)?;
+        Ok((said != want).then(|| format!("n2 says {said:?}, and n1 {want:?}")))
+    })?;
+    cluster.sh(N2, "getent passwd muller | grep -F Müller")?;
+    let remove = format!(
+        "set -e; ssictl group rm lab 2>&1 | grep 'first group of'
+        for name in {NAMES}; do ssictl user rm $name; userdel $name; rm -rf /home/$name; done
+        userdel first; userdel rooted; ssictl group rm lab; groupdel lab"
+    );
+    cluster.sh(N1, &remove).map(drop)
 }
