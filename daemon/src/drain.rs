@@ -326,8 +326,11 @@ impl Drainer {
         }
         // A drain with a deadline has no time for volumes. Their server hands over when it shuts down.
         let waits = !plan.dry_run && plan.within.is_none();
-        let warnings = leaving::warnings(&self.node, waits).await?;
+        let (warnings, steps) = leaving::plan(&self.node, waits, plan.within.is_none()).await?;
         send_all(to, Vec::from_iter(warnings.into_iter().map(warns))).await;
+        if !plan.rolling {
+            send_all(to, Vec::from_iter(steps.into_iter().map(notes))).await;
+        }
         if waits {
             leaving::hand_over(&self.node).await?;
         }

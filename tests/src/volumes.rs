@@ -5,6 +5,7 @@
 mod failures;
 mod store;
 mod writers;
+pub(crate) mod years;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -24,6 +25,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("added", added),
         Test::new("partition", partition),
         Test::new("unmade", unmade),
+        Test::new("moved", moved),
         Test::new("guards", guards),
         Test::new("full", full),
         Test::new("pressure", pressure),
@@ -41,6 +43,7 @@ pub fn tests() -> Vec<Test> {
     installed
         .into_iter()
         .map(|test| test.on(Leg::Volumes))
+        .chain(years::tests())
         .chain(store::tests())
         .collect()
 }
@@ -105,6 +108,12 @@ pub(crate) fn moves_in_use(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// The shortest use of all engines.
+fn moved(cluster: &Cluster) -> Result<()> {
+    pair(cluster)?;
+    moves_in_use(cluster)
+}
+
 fn refused(cluster: &Cluster) -> Result<()> {
     sh(
         cluster,
@@ -116,7 +125,7 @@ fn refused(cluster: &Cluster) -> Result<()> {
         refused 'only root' user $new /data
         refused 'its own /etc' $new /etc
         refused 'n1: /dev/vdb holds ext4*n2:*apt install wireguard-tools' $new /data --copies 2 --device /dev/vdb
-        refused 'n3: /srv/used is in use by*sleep*n1: a machine has' $new /srv/used --address 10.77.0.2
+        refused 'n1: a machine has*n3: /srv/used is in use by*sleep' $new /srv/used --address 10.77.0.2
         refused 'there is room for' $new /data --on n1,n3 --size 9T
         blkid /dev/vdb | grep ext4")?;
     sh(
@@ -233,21 +242,12 @@ fn partition(cluster: &Cluster) -> Result<()> {
     must_be_clean(cluster)
 }
 
-/// The files change while they are copied. The node gets them back.
+/// The files change while they are copied, past the read-only mount. The node keeps them as they are.
 fn unmade(cluster: &Cluster) -> Result<()> {
     sh(cluster, N1, "mkdir /srv/busy; echo kept >/srv/busy/file
-        systemd-run -qu busy sh -c 'until test -e /srv/busy.local; do sleep 1; done; while sleep 0.05; do touch -c /srv/busy.local/file; done'
-        systemd-run -qu create ssictl volume create busy --mount /srv/busy --copies 2 --size 40M")?;
-    until(
-        cluster,
-        N1,
-        "ssictl volume ls | grep 'has changed meanwhile'",
-    )?;
-    sh(
-        cluster,
-        N1,
-        "grep kept /srv/busy/file; systemctl stop busy create; ssictl volume rm busy --delete-data; grep kept /srv/busy/file",
-    )?;
+        systemd-run -qu busy unshare --mount sh -c 'while sleep 0.2; do touch -c /srv/busy/file; done'
+        refused 'has changed meanwhile' ssictl volume create busy --mount /srv/busy --copies 2 --size 40M
+        systemctl stop busy; grep kept /srv/busy/file; touch /srv/busy/new; test ! -e /srv/busy.local")?;
     must_be_clean(cluster)
 }
 
@@ -388,11 +388,19 @@ fn members(cluster: &Cluster) -> Result<()> {
         ),
     )?;
     setup::reboot(cluster, N3)?;
+    sh(cluster, N1, "useradd -u 1500 carl")?;
+    sh(cluster, N3, "useradd -u 1500 dora")?;
     setup::join(
         cluster,
         N3,
         &sh(cluster, N1, "ssictl cluster token create")?,
     )?;
+    until(
+        cluster,
+        N3,
+        "ssictl volume ls | grep 'user 1500 is carl on n1 and dora on n'",
+    )?;
+    sh(cluster, N3, "grep n3 /home/user/own; userdel dora")?;
     until(cluster, N3, "user grep n1 /home/user/own")
 }
 
@@ -408,14 +416,16 @@ fn forgotten(cluster: &Cluster) -> Result<()> {
         "refused 'no record of it' ssictl volume create data --mount /data",
     )?;
     on_all("sleep 10; findmnt -t nfs4 /home; user grep n1 /home/user/own")?;
-    let view = sh(cluster, server, "cat /var/lib/unum-volumes/home/view.json")?;
-    let record = &view.parse::<Value>()?["record"];
+    sh(
+        cluster,
+        N3,
+        "refused 'on the node that serves' ssictl volume adopt home",
+    )?;
     sh(
         cluster,
         server,
-        &format!("ssictl kv cas --internal unum/volumes/home 0 '{record}'"),
+        "ssictl volume adopt home; refused 'has no volume' ssictl volume adopt home",
     )?;
-    on_all("systemctl restart ssid-volume@home")?;
     healthy(cluster).map(drop)
 }
 
@@ -452,7 +462,7 @@ fn purged(cluster: &Cluster) -> Result<()> {
     )?;
     cluster.heal_all(&[(server, other)])?;
     until(cluster, other, failures::SERVES)?;
-    let page = include_str!("../../Documentation/admin/volumes.md");
+    let page = include_str!("../../Documentation/reference/volumes.md");
     let part = page
         .split_once("## Without Unum")
         .context("the guide has changed")?

@@ -3,16 +3,13 @@
 //! `ssictl drain`.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::process::ExitCode;
-use std::{io, thread};
 
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
-use signal_hook::consts::SIGINT;
-use signal_hook::iterator::Signals;
-use signal_hook::low_level::emulate_default_handler;
 use unum_api::admin::{
     BringBackParameters, DetachParameters, DrainParameters, DrainReply, DrainedProgram, NOT_SAFE,
     Verdict, WhyRebootReply,
@@ -261,18 +258,10 @@ fn own_name(reply: NodesReply) -> Option<String> {
 
 /// On Ctrl-C, says that the drain goes on and how to stop it, and ends this process by that signal.
 fn explain_interruption(node: Option<&str>) -> io::Result<()> {
-    let mut signals = Signals::new([SIGINT])?;
-    let text = match node {
+    crate::progress::explain_interruption(match node {
         Some(node) => format!("the drain goes on; `ssictl node uncordon {node}` stops it"),
         None => "the drain goes on until this node is uncordoned".to_owned(),
-    };
-    thread::Builder::new().spawn(move || {
-        if signals.forever().next().is_some() {
-            out::note(&format!("\n{text}"));
-            let _ = emulate_default_handler(SIGINT);
-        }
-    })?;
-    Ok(())
+    })
 }
 
 /// How long it takes to move so many programs with this much memory.

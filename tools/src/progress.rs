@@ -5,15 +5,19 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
+use std::{io, thread};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use sd_notify::NotifyState;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use signal_hook::consts::SIGINT;
+use signal_hook::iterator::Signals;
+use signal_hook::low_level::emulate_default_handler;
 use unum_api::varlink::Error;
 use unum_api::{INTERFACE, Transfer};
 
-use crate::out::Output;
+use crate::out::{self, Output};
 
 /// How long systemd waits after the last progress, in microseconds.
 const STALLED_US: u32 = 300_000_000;
@@ -45,6 +49,18 @@ pub(crate) fn call<T: DeserializeOwned>(
             return last;
         }
     }
+}
+
+/// On Ctrl-C, says what becomes of the work of the daemon, and ends this process by that signal.
+pub(crate) fn explain_interruption(text: String) -> io::Result<()> {
+    let mut signals = Signals::new([SIGINT])?;
+    thread::Builder::new().spawn(move || {
+        if signals.forever().next().is_some() {
+            out::note(&format!("\n{text}"));
+            let _ = emulate_default_handler(SIGINT);
+        }
+    })?;
+    Ok(())
 }
 
 /// The bar appears with the first transfer if stderr is a terminal, and vanishes when this is dropped.

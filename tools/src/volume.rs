@@ -2,6 +2,8 @@
 
 //! `ssictl volume`.
 
+mod request;
+
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -9,15 +11,14 @@ use std::path::Path;
 use clap::{Args, Subcommand};
 use indicatif::BinaryBytes;
 use serde_json::json;
-use unum_api::volume::{
-    AddVolumeParameters, CreateVolumeParameters, MoveVolumeParameters, RemoveVolumeParameters,
-    RepairVolumeParameters, Volume, VolumeReply, VolumesReply,
-};
+use unum_api::volume::{Volume, VolumeQuotasParameters, VolumeQuotasReply, VolumesReply};
 use unum_pod_commands::units::size;
 
 use crate::ask;
 use crate::fail::{Fail, printable};
 use crate::out::{self, Output, Show};
+
+const NEARLY_FULL_PERCENT: u64 = 95;
 
 /// The volume that a command is about.
 #[derive(Args, Debug)]
@@ -39,6 +40,17 @@ pub(crate) struct Mounting {
     cache: bool,
 }
 
+/// Whether a command shows its plan and asks, which it does at a terminal.
+#[derive(Args, Debug)]
+pub(crate) struct Asking {
+    /// Only say what would happen
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+}
+
 /// `ssictl volume`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
@@ -54,7 +66,7 @@ pub(crate) enum VolumeCommand {
         /// The places of the copies, such as n1,n2 or n1:/dev/sdb,n2:/dev/sdc [default: this node, and the next]
         #[arg(long, value_name = "NODE[:DEVICE]", value_delimiter = ',')]
         on: Vec<String>,
-        /// An empty block device, or a new file, for each of two copies [default: a file in /var/lib/unum-volumes]
+        /// An empty block device, or a new file, for each of two copies [default: a file on the partition of the mount point, or in /var/lib/unum-volumes]
         #[arg(long, value_name = "PATH")]
         device: Option<String>,
         /// The size of such a file, such as 500G or 1.5T [default: half of the free room]
@@ -66,6 +78,8 @@ pub(crate) enum VolumeCommand {
         /// A free IPv4 address for the server, in the network of its nodes [default: a link-local one]
         #[arg(long)]
         address: Option<String>,
+        #[command(flatten)]
+        asking: Asking,
     },
     /// Have all nodes mount a file system that your site has
     Add {
@@ -81,6 +95,8 @@ pub(crate) enum VolumeCommand {
         /// Mount options, as in fstab
         #[arg(long)]
         options: Option<String>,
+        #[command(flatten)]
+        asking: Asking,
     },
     /// List the volumes, and what is wrong with them
     Ls(Show),
@@ -91,7 +107,57 @@ pub(crate) enum VolumeCommand {
         /// The node that is to serve
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
+        #[command(flatten)]
+        asking: Asking,
     },
+    /// Enlarge a volume with two copies while it is in use
+    Resize {
+        #[command(flatten)]
+        which: Which,
+        /// The new size of each copy, such as 2T
+        #[arg(value_parser = size)]
+        size: u64,
+    },
+    /// Show what users have in a volume, or limit one
+    Quota {
+        #[command(flatten)]
+        which: Which,
+        /// Name or UID [default: all people]
+        user: Option<String>,
+        /// The most that the user's files may hold, such as 50G; 0 is no limit
+        #[arg(long, requires = "user", value_parser = size)]
+        size: Option<u64>,
+        /// The most files that the user may have; 0 is no limit
+        #[arg(long, requires = "user", value_name = "NUMBER")]
+        files: Option<u64>,
+    },
+    /// Let no node serve a volume. Programs wait until it is started
+    Stop {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Serve a stopped volume again
+    Start(Which),
+    /// Check the file system of a stopped volume with two copies
+    Fsck {
+        #[command(flatten)]
+        which: Which,
+        /// Also correct its errors
+        #[arg(long)]
+        repair: bool,
+    },
+    /// Compare the two copies while they are in use
+    Verify {
+        #[command(flatten)]
+        which: Which,
+        /// Overwrite what differs with the blocks of the node that serves
+        #[arg(long)]
+        repair: bool,
+    },
+    /// On the node that serves: take a volume back into a cluster that was restored from an older backup
+    Adopt(Which),
     /// Make a new copy in place of the one that does not serve
     Repair {
         #[command(flatten)]
@@ -102,7 +168,7 @@ pub(crate) enum VolumeCommand {
         /// An empty block device, or a new file
         #[arg(long, value_name = "PATH")]
         device: Option<String>,
-        /// Also if the old copy works
+        /// Also if the old copy works. There is only one until the new one is synced
         #[arg(long)]
         force: bool,
     },
@@ -116,6 +182,12 @@ pub(crate) enum VolumeCommand {
         /// Also if it is in use, or a node is down
         #[arg(long)]
         force: bool,
+        /// First copy its files to the mount point of the node that serves it
+        #[arg(long, conflicts_with_all = ["delete_data", "force"])]
+        to_local: bool,
+        /// Do not ask before files are deleted
+        #[arg(short, long)]
+        yes: bool,
     },
     /// On the node that serves: run a command for which root is root in the volume
     Exec {
@@ -133,6 +205,13 @@ impl VolumeCommand {
             Self::Create { which, .. }
             | Self::Add { which, .. }
             | Self::Move { which, .. }
+            | Self::Resize { which, .. }
+            | Self::Quota { which, .. }
+            | Self::Stop { which, .. }
+            | Self::Start(which)
+            | Self::Fsck { which, .. }
+            | Self::Verify { which, .. }
+            | Self::Adopt(which)
             | Self::Repair { which, .. }
             | Self::Rm { which, .. } => which.show.output,
             Self::Ls(show) => show.output,
@@ -173,7 +252,39 @@ fn print(volumes: &[Volume]) -> Result<(), Fail> {
         ]);
     }
     out::print(&table)?;
-    volumes.iter().try_for_each(remarks)
+    for v in volumes {
+        remarks(v)?;
+        if let Some(used) = v
+            .used_inodes_percent
+            .filter(|used| *used >= NEARLY_FULL_PERCENT)
+        {
+            out::line(&format!(
+                "note: {used} % of the inodes of {} are used",
+                v.name
+            ))?;
+        }
+    }
+    Ok(())
+}
+
+fn quotas(socket: &Path, parameters: &VolumeQuotasParameters, output: Output) -> Result<(), Fail> {
+    let VolumeQuotasReply { quotas } = ask::patiently(socket, "VolumeQuotas", parameters)?;
+    if output == Output::Json {
+        return out::json(&quotas);
+    }
+    let mut table = out::table(["USER", "SIZE", "LIMIT", "FILES", "LIMIT"], &[1, 2, 3, 4]);
+    for quota in quotas {
+        table.add_row([
+            printable(&quota.user),
+            BinaryBytes(quota.bytes).to_string(),
+            quota
+                .max_bytes
+                .map_or("-".into(), |most| BinaryBytes(most).to_string()),
+            quota.files.to_string(),
+            quota.max_files.map_or("-".into(), |most| most.to_string()),
+        ]);
+    }
+    out::print(&table)
 }
 
 fn exec(name: &str, command: &[OsString]) -> Fail {
@@ -195,102 +306,37 @@ fn exec(name: &str, command: &[OsString]) -> Fail {
 }
 
 pub(crate) fn run(socket: &Path, command: VolumeCommand) -> Result<(), Fail> {
-    let (is_json, removes) = (
-        command.output() == Output::Json,
-        matches!(command, VolumeCommand::Rm { .. }),
-    );
-    let VolumeReply { volume } = match command {
-        VolumeCommand::Create {
+    let output = command.output();
+    let removes = matches!(command, VolumeCommand::Rm { .. });
+    let volumes = match command {
+        VolumeCommand::Exec { name, command } => return Err(exec(&name, &command)),
+        VolumeCommand::Quota {
             which,
-            how,
-            copies,
-            on,
-            device,
+            user,
             size,
-            from,
-            address,
-        } => ask::patiently(
-            socket,
-            "CreateVolume",
-            &CreateVolumeParameters {
+            files,
+        } => {
+            let parameters = VolumeQuotasParameters {
                 name: which.name,
-                mount: how.mount,
-                cache: Some(how.cache),
-                copies,
-                on: Some(on),
-                device,
-                bytes: size,
-                from,
-                address,
-            },
-        ),
-        VolumeCommand::Add {
-            which,
-            source,
-            how,
-            fs_type,
-            options,
-        } => ask::patiently(
-            socket,
-            "AddVolume",
-            &AddVolumeParameters {
-                name: which.name,
-                mount: how.mount,
-                cache: Some(how.cache),
-                source,
-                fs_type,
-                options,
-            },
-        ),
-        VolumeCommand::Move { which, to } => ask::patiently(
-            socket,
-            "MoveVolume",
-            &MoveVolumeParameters {
-                name: which.name,
-                to,
-            },
-        ),
-        VolumeCommand::Repair {
-            which,
-            on,
-            device,
-            force,
-        } => ask::patiently(
-            socket,
-            "RepairVolume",
-            &RepairVolumeParameters {
-                name: which.name,
-                on,
-                device,
-                force: Some(force),
-            },
-        ),
-        VolumeCommand::Rm {
-            which,
-            delete_data,
-            force,
-        } => ask::patiently(
-            socket,
-            "RemoveVolume",
-            &RemoveVolumeParameters {
-                name: which.name,
-                delete_data: Some(delete_data),
-                force: Some(force),
-            },
-        ),
-        VolumeCommand::Exec { name, command } => Err(exec(&name, &command)),
+                user,
+                max_bytes: size,
+                max_files: files,
+            };
+            return quotas(socket, &parameters, output);
+        }
         VolumeCommand::Ls(_) => {
             let VolumesReply { volumes } = ask::once(socket, "Volumes", &json!({}))?;
-            return if is_json {
-                out::json(&volumes)
-            } else {
-                print(&volumes)
-            };
+            if output == Output::Json {
+                return out::json(&volumes);
+            }
+            volumes
         }
-    }?;
-    match (is_json, removes) {
-        (true, _) => out::json(&volume),
-        (_, true) => remarks(&volume),
-        _ => print(&[volume]),
-    }
+        change => match (request::send(socket, change)?, output) {
+            (None, _) => return Ok(()),
+            (Some(volume), Output::Json) => return out::json(&volume),
+            (Some(volume), _) if removes => return remarks(&volume),
+            (Some(volume), _) => vec![volume],
+        },
+    };
+    print(&volumes)
 }

@@ -26,6 +26,9 @@ pub struct CreateVolumeParameters {
     pub from: Option<String>,
     /// The IPv4 address of its server.
     pub address: Option<String>,
+    /// Only say what would happen, in the notes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dry_run: Option<bool>,
 }
 
 /// Parameters of `AddVolume`.
@@ -44,6 +47,9 @@ pub struct AddVolumeParameters {
     pub fs_type: Option<String>,
     /// As in fstab(5).
     pub options: Option<String>,
+    /// Only say what would happen, in the notes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dry_run: Option<bool>,
 }
 
 /// Parameters of `MoveVolume`.
@@ -54,6 +60,9 @@ pub struct MoveVolumeParameters {
     pub name: String,
     /// The node that is to serve it.
     pub to: Option<String>,
+    /// Only say what would happen, in the notes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dry_run: Option<bool>,
 }
 
 /// Parameters of `RepairVolume`.
@@ -80,6 +89,84 @@ pub struct RemoveVolumeParameters {
     pub delete_data: Option<bool>,
     /// Also if it is in use, or a node does not answer.
     pub force: Option<bool>,
+    /// First copy its files to the mount point of its server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to_local: Option<bool>,
+}
+
+/// Parameters of `StartVolume` and `AdoptVolume`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct VolumeParameters {
+    /// Its name.
+    pub name: String,
+}
+
+/// Parameters of `StopVolume`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct StopVolumeParameters {
+    /// Its name.
+    pub name: String,
+    /// Only say what would happen, in the notes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dry_run: Option<bool>,
+}
+
+/// Parameters of `ResizeVolume`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ResizeVolumeParameters {
+    /// Its name.
+    pub name: String,
+    /// The new size of each copy.
+    pub bytes: u64,
+}
+
+/// Parameters of `FsckVolume` and `VerifyVolume`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct CheckVolumeParameters {
+    /// Its name.
+    pub name: String,
+    /// Also correct what is found.
+    pub repair: Option<bool>,
+}
+
+/// Parameters of `VolumeQuotas`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct VolumeQuotasParameters {
+    /// Its name.
+    pub name: String,
+    /// A name or UID; without it, all people.
+    pub user: Option<String>,
+    /// A new limit for the contents of that user's files; 0 is none.
+    pub max_bytes: Option<u64>,
+    /// The same for their number.
+    pub max_files: Option<u64>,
+}
+
+/// What a user has in a volume, and may have.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct VolumeQuota {
+    /// The name.
+    pub user: String,
+    /// The contents of the user's files.
+    pub bytes: u64,
+    /// Their limit.
+    pub max_bytes: Option<u64>,
+    /// The number of these files.
+    pub files: u64,
+    /// Its limit.
+    pub max_files: Option<u64>,
+}
+
+/// Answer of `VolumeQuotas`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct VolumeQuotasReply {
+    /// Those who use most come first.
+    pub quotas: Vec<VolumeQuota>,
 }
 
 /// A copy of a volume.
@@ -116,6 +203,16 @@ pub struct Volume {
     pub bytes: Option<u64>,
     /// How much of that users cannot fill any more.
     pub used_percent: Option<u64>,
+    /// The inodes of its file system.
+    pub inodes: Option<u64>,
+    /// How many of them are used.
+    pub used_inodes_percent: Option<u64>,
+    /// The errors that ext4 has met since its last check.
+    pub ext4_errors: Option<u64>,
+    /// Whether the last test write of its server has succeeded.
+    pub writable: Option<bool>,
+    /// Whether its server has kept the records by which programs get their locks back from the next one.
+    pub keeps_locks: Option<bool>,
     /// What is wrong.
     pub problems: Vec<crate::Problem>,
     /// What else an administrator should know.
@@ -127,6 +224,9 @@ pub struct Volume {
 pub struct VolumeReply {
     /// As it is now.
     pub volume: Volume,
+    /// How far the work is, in a reply that is not the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<crate::Transfer>,
 }
 
 /// Answer of `Volumes`.

@@ -12,7 +12,7 @@ use unum_api::check::{CheckLine, CheckReply};
 use unum_api::failure::Failure;
 use unum_state::health::Problem;
 
-use super::findings::{FAILED, Findings, OK};
+use super::findings::{FAILED, Findings, OK, WARNING};
 use super::inspect::inspect;
 use super::judge::{self, Seen};
 use crate::base::accounts::Accounts;
@@ -83,7 +83,7 @@ pub(crate) async fn run(
         seen.drains.insert(*id, harm);
     }
     let (mut reply, volumes) = (judge::judge(&seen), volumes(&seen.state));
-    reply.ready &= volumes.iter().all(|line| line.result == OK);
+    reply.ready &= volumes.iter().all(|line| line.result != FAILED);
     reply.checks.extend(volumes);
     Ok(reply)
 }
@@ -97,6 +97,15 @@ fn volumes(state: &unum_state::State) -> Vec<CheckLine> {
                 crate::transport::messages::node(problem.node),
                 &problem.text,
                 "watch `ssictl volume ls`; `ssictl volume repair` replaces a lost copy",
+            );
+        }
+        for shortage in crate::volumes::status::shortages(&volume) {
+            let text = format!("volume {}: {shortage}", volume.name);
+            found.add(
+                WARNING,
+                None,
+                &text,
+                "see `ssictl volume quota` and `resize`",
             );
         }
         if volume.problems.is_empty() {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! New volumes. No machine is changed before all have agreed.
+//! New volumes. The nodes keep their own files until all have mounted the volume once, and it has its files.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,10 +11,11 @@ use unum_api::failure::bad;
 use unum_api::volume::{AddVolumeParameters, CreateVolumeParameters, Volume};
 use unum_state::State;
 use unum_volume::{
-    Answer, FORMAT, MAX_VOLUMES, Phase, Question, Record, Replica, Source, View, overlap,
+    Answer, FIRST_FORMAT, FORMAT, MAX_VOLUMES, Phase, Question, Record, Replica, Source, Task,
+    View, overlap,
 };
 
-use super::{Known, Named, Result, number, random, removals, unfit};
+use super::{Known, Named, Result, ids, notes, number, random, removals, unfit};
 use crate::migration::target::IncomingMigrations;
 use crate::this_node::blocking;
 
@@ -63,30 +64,48 @@ pub(super) fn must_not_clash(state: &State, new: &Record) -> Result<()> {
 fn complete(record: &mut Record, answers: &BTreeMap<u32, Answer>) -> Result<()> {
     let (mut hosts, mut holders) = (BTreeMap::new(), Vec::new());
     for (node, answer) in answers {
-        if let Some(other) = hosts.insert(&answer.host, node) {
+        record.options.extend(
+            answer
+                .options
+                .iter()
+                .filter(|_| record.source.is_none())
+                .cloned(),
+        );
+        // Agents of this release give NFS a name of their own, but not to the file server of a site.
+        if let Some(other) = hosts.insert(&answer.host, node)
+            && (record.format == FIRST_FORMAT || record.source.is_some())
+        {
             return Err(unfit(format!(
                 "n{other} and n{node} have the same host name, so NFS would take them for one"
             )));
         }
     }
+    let first = answers.get(&record.server).cloned().unwrap_or_default();
+    let needed = first.used.saturating_add(first.used / 10 + SPARE_BYTES);
+    let on_partition = record.on_partition();
+    record.owners = first.owners;
     for copy in &mut record.copies {
         let answer = answers
             .get(&copy.node)
             .ok_or_else(|| unfit(format!("n{} is down", copy.node)))?;
         copy.key.clone_from(&answer.key);
-        holders.push(answer);
-    }
-    record.phase = Phase::Ready;
-    if let [first, second] = holders[..] {
-        let (room, needed) = (
-            first.room.min(second.room),
-            first.used.saturating_add(first.used / 10 + SPARE_BYTES),
-        );
-        // Two devices are used whole.
-        if record.bytes == 0
-            || holders.iter().all(|one| one.usual == one.room) && record.bytes <= room
+        let mut sizes = (answer.room, answer.usual);
+        if let Some(partition) = answer.partition.filter(|_| record.format != FIRST_FORMAT)
+            && partition.0 >= needed.max(record.bytes).min(answer.room)
         {
-            record.bytes = first.usual.min(second.usual).max(needed);
+            (copy.device, sizes) = (on_partition.clone(), partition);
+        }
+        holders.push(sizes);
+    }
+    record.phase = match record.format {
+        FIRST_FORMAT => Phase::Ready,
+        _ => Phase::Trying,
+    };
+    if let [first, second] = holders[..] {
+        let room = first.0.min(second.0);
+        // Two devices are used whole.
+        if record.bytes == 0 || holders.iter().all(|one| one.0 == one.1) && record.bytes <= room {
+            record.bytes = first.1.min(second.1).max(needed);
         }
         if !(needed..=room).contains(&record.bytes) {
             return Err(unfit(format!(
@@ -98,6 +117,31 @@ fn complete(record: &mut Record, answers: &BTreeMap<u32, Answer>) -> Result<()> 
         (record.phase, record.bytes) = (Phase::Making, record.bytes & !0xfff);
     }
     Ok(())
+}
+
+/// What an administrator reads before a volume is made.
+fn plan(record: &Record, answers: &BTreeMap<u32, Answer>) -> Vec<String> {
+    let nodes = Vec::from_iter(answers.keys().map(|node| format!("n{node}"))).join(", ");
+    let options = String::from_iter(record.options.iter().map(|option| format!(", {option}")));
+    let mut lines = vec![format!(
+        "{nodes}: it is mounted on {}{options}",
+        record.mount
+    )];
+    for copy in record.copies.iter().filter(|_| record.copies.len() == 2) {
+        let (mib, place) = (record.bytes >> 20, record.place_of(copy));
+        lines.push(format!(
+            "n{}: a copy of {mib} MiB goes to {place}",
+            copy.node
+        ));
+    }
+    lines.extend(notes(answers));
+    if record.source.is_none() {
+        lines.push(format!(
+            "in {}, root is nobody, the server's groups decide, and inotify, sockets and named pipes work only within a node",
+            record.mount
+        ));
+    }
+    lines
 }
 
 impl Named<'_> {
@@ -185,7 +229,7 @@ impl Named<'_> {
             copies,
             ..Record::default()
         };
-        let mut volume = self.begin(record, &p.mount, p.cache).await?;
+        let mut volume = self.begin(record, &p.mount, p.cache, p.dry_run).await?;
         if count == 2 && self.node.peers().len() < 2 {
             volume.notes.push("with two nodes, the other copy cannot always go on by itself after a crash: add a third".into());
         }
@@ -206,11 +250,18 @@ impl Named<'_> {
             },
             &p.mount,
             p.cache,
+            p.dry_run,
         )
         .await
     }
 
-    async fn begin(self, record: Record, mount: &str, cache: Option<bool>) -> Result<Volume> {
+    async fn begin(
+        self,
+        record: Record,
+        mount: &str,
+        cache: Option<bool>,
+        dry_run: Option<bool>,
+    ) -> Result<Volume> {
         let membership = self.node.membership()?;
         let state = membership.read().await?;
         // A new volume could get the devices, the address or the mount point of one that lacks its record.
@@ -225,7 +276,7 @@ impl Named<'_> {
         let slot =
             slot.ok_or_else(|| unfit(format!("a cluster has at most {MAX_VOLUMES} volumes")))?;
         let record = Record {
-            format: FORMAT,
+            format: self.must_be_upgraded().map_or(FIRST_FORMAT, |()| FORMAT),
             id: random()?,
             name: self.name.into(),
             mount: tidy(mount),
@@ -241,41 +292,109 @@ impl Named<'_> {
             ));
         }
         self.write(0, &record).await?;
-        let agree = async {
-            let answers = self.ask(Question::Create).await?;
-            must_not_clash(&*membership.read().await?, &record)?;
-            self.amend(|known| {
-                match (known.record.id, known.record.phase) == (record.id, Phase::Checking) {
-                    true => complete(&mut known.record, &answers),
-                    false => Err(unfit("it was removed meanwhile")),
-                }
-            })
+        let made = self.make(&record, dry_run == Some(true)).await;
+        let now = self
+            .read()
             .await
-        };
-        if let Err(refusal) = agree.await {
-            if self
-                .read()
-                .await
-                .is_ok_and(|now| (now.record.id, now.record.phase) == (record.id, Phase::Checking))
-            {
-                self.forget().await?;
-            }
-            return Err(refusal);
+            .ok()
+            .filter(|now| now.record.id == record.id);
+        match now.map(|now| (now.record.phase, now.record.format)) {
+            Some((Phase::Checking, _)) => self.forget().await.and(made),
+            Some((Phase::Making | Phase::Trying, FORMAT)) => self.alone().undo().await.and(made),
+            Some((Phase::Making | Phase::Ready, _)) => made.map_err(|f| {
+                let name = self.name;
+                Failure::Unavailable(format!(
+                    "{f}; the nodes go on trying: see `ssictl volume ls`, or `rm {name}`"
+                ))
+            }),
+            _ => made,
         }
-        let made = self
-            .wait(|known| {
-                known
-                    .problems()
-                    .into_iter()
-                    .next()
-                    .map(|problem| problem.text)
-            })
-            .await;
-        made.map(|known| known.shown()).map_err(|f| {
-            Failure::Unavailable(format!(
-                "{f}; the nodes go on trying until `ssictl volume rm {}`",
-                self.name
-            ))
+    }
+
+    /// Changes the record of a volume that is being made, unless somebody has removed it.
+    async fn advance(self, id: u64, from: Phase, change: impl Fn(&mut Record)) -> Result<()> {
+        self.must_be_wanted()?;
+        self.amend(|known| {
+            if (known.record.id, known.record.phase) != (id, from) {
+                return Err(unfit("it was removed meanwhile"));
+            }
+            change(&mut known.record);
+            Ok(())
         })
+        .await
+    }
+
+    async fn make(self, asked: &Record, dry_run: bool) -> Result<Volume> {
+        let answers = self.ask(Question::Create).await?;
+        let (mut known, mut record) = (self.read().await?, asked.clone());
+        must_not_clash(&*self.node.membership()?.read().await?, asked)?;
+        complete(&mut record, &answers)?;
+        if record.source.is_none() {
+            known.reports.retain(|node, _| answers.contains_key(node));
+            ids::must_agree(self.node, &known, &record.owners).await?;
+        }
+        let planned = Volume {
+            notes: plan(&record, &answers),
+            problems: Vec::new(),
+            ..known.shown()
+        };
+        if dry_run {
+            return Ok(planned);
+        }
+        if let Some(audience) = self.audience {
+            audience.tell(|news| news.volume = planned);
+        }
+        self.advance(record.id, Phase::Checking, |now| now.clone_from(&record))
+            .await?;
+        let mut said = Vec::new();
+        if record.format != FIRST_FORMAT {
+            let used = answers.get(&record.server).map_or(0, |answer| answer.used);
+            said = self.try_out(&record, used).await?;
+            self.advance(record.id, Phase::Trying, |now| now.phase = Phase::Ready)
+                .await?;
+        }
+        let lack = |known: &Known| Some(known.problems().into_iter().next()?.text);
+        self.alone().wait(lack).await?;
+        self.shown(said).await
+    }
+
+    /// Has all nodes try the volume, and the first one copy its files. Returns what that says of them.
+    async fn try_out(self, record: &Record, bytes: u64) -> Result<Vec<String>> {
+        let known = self
+            .wait(|known| {
+                let is_served = known.record.source.is_some() || known.server().is_some();
+                let problem = known.problems().into_iter().next().filter(|_| !is_served);
+                let waits = problem.map(|problem| problem.text);
+                waits.or_else(|| known.straggler(|said| said.done == Phase::Trying))
+            })
+            .await?;
+        let nodes = Vec::from_iter(known.reports.into_keys());
+        self.order(nodes.clone(), Task::Try).await?;
+        if record.copies.len() < 2 {
+            return Ok(Vec::new());
+        }
+        let copied = self.order([record.server], Task::CopyIn(bytes)).await?;
+        // That may have taken hours. A node that is down by now gets the volume when it is back.
+        let nodes = Vec::from_iter(self.read().await?.reports.into_keys());
+        self.order(nodes, Task::Try).await?;
+        Ok(notes(&copied))
+    }
+
+    /// Removes a volume that no node has mounted yet. Two copies have nothing but what was copied there.
+    pub(super) async fn undo(self) -> Result<Known> {
+        let known = self.read().await?;
+        let last = match known.record.copies.len() {
+            2 => Phase::Deleting,
+            _ => Phase::Removing,
+        };
+        self.amend(|known| {
+            known.record.question = None;
+            Ok(())
+        })
+        .await?;
+        // A node that is late follows by itself.
+        let known = self.enter(last).await.unwrap_or(known);
+        removals::add(self.node.membership()?, known.record.id).await?;
+        self.forget().await.map(|()| known)
     }
 }

@@ -34,8 +34,44 @@ fn pairs(node: &ThisNode) -> Result<Vec<(u32, Known)>> {
         .collect())
 }
 
-/// What a drain of this node says first.
-pub(crate) async fn warnings(node: &ThisNode, will_wait: bool) -> Result<Vec<String>> {
+/// What a drain of this node says first: its warnings, and what it does to the volumes that this node serves.
+pub(crate) async fn plan(
+    node: &ThisNode,
+    will_wait: bool,
+    has_time: bool,
+) -> Result<(Vec<String>, Vec<String>)> {
+    let (state, own) = (node.membership()?.state(), number(node.own()));
+    let (mut warnings, mut notes) = (copy_warnings(node, will_wait).await?, Vec::new());
+    let served = Known::all(&state)
+        .filter(|known| known.server() == Some(own) && known.record.phase == Phase::Ready);
+    for known in Vec::from_iter(served) {
+        let (name, other) = (
+            &known.record.name,
+            known.record.other_than(own).map(|copy| copy.node),
+        );
+        if has_time {
+            let harm = Named::new(node, name).harm(&known).await.into_iter();
+            warnings
+                .extend(harm.map(|text| format!("when the server of volume {name} stops: {text}")));
+        }
+        notes.push(match other {
+            Some(other) => format!("n{other} takes over as the server of volume {name}"),
+            None => format!("volume {name} has one copy, so programs on all nodes wait for it while n{own} boots"),
+        });
+        let is_cordoned = |other: &u32| {
+            state
+                .nodes
+                .iter()
+                .any(|(id, member)| number(*id) == *other && member.cordoned)
+        };
+        warnings.extend(other.filter(is_cordoned).map(|other| {
+            format!("n{other} is cordoned, but becomes the server of volume {name}: do not reboot it before n{own} is back")
+        }));
+    }
+    Ok((warnings, notes))
+}
+
+async fn copy_warnings(node: &ThisNode, will_wait: bool) -> Result<Vec<String>> {
     let (own, pairs) = (node.own(), pairs(node)?);
     let waits = pairs
         .iter()
@@ -62,10 +98,7 @@ pub(crate) async fn warnings(node: &ThisNode, will_wait: bool) -> Result<Vec<Str
 pub(crate) async fn hand_over(node: &ThisNode) -> Result<()> {
     let own = number(node.own());
     for (other, known) in pairs(node)? {
-        let volume = Named {
-            node,
-            name: &known.record.name,
-        };
+        let volume = Named::new(node, &known.record.name);
         let now = volume.wait(|known| known.needs(own)).await;
         let now = now.map_err(|f| {
             Failure::declined(
@@ -73,7 +106,7 @@ pub(crate) async fn hand_over(node: &ThisNode) -> Result<()> {
                 format!("{f}; bring that copy back, or see `ssictl volume repair`"),
             )
         })?;
-        if now.record.server == own {
+        if now.record.server == own && !now.record.is_stopped {
             volume.hand_over(other).await?;
         }
     }

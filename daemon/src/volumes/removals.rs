@@ -34,6 +34,18 @@ pub(super) fn lacks_record(state: &State, view: &View) -> bool {
             || Known::of(state, name).is_ok_and(|now| now.record.id != *id))
 }
 
+/// Whether the cluster has a record of this volume from before its last resize or repair.
+pub(super) fn is_newer(state: &State, view: &View) -> bool {
+    let Record {
+        name,
+        id,
+        generation,
+        ..
+    } = &view.record;
+    Known::of(state, name)
+        .is_ok_and(|now| now.record.id == *id && now.record.generation < *generation)
+}
+
 /// Whether a volume that lacks its record was removed or never made. `last` is the last record that this node has seen.
 pub(super) fn is_removed(state: &State, last: &Record) -> bool {
     is_among(&stored::read(state, NAME).unwrap_or_default(), last)
@@ -46,7 +58,7 @@ fn is_among(removals: &[u64], last: &Record) -> bool {
 /// What an administrator is told of a volume that lacks its record, and was not removed.
 pub(super) fn advice(name: &str) -> String {
     format!(
-        "this node has the volume {name}, but the cluster has no record of it: see \"Volumes\" in backup.md"
+        "this node has the volume {name}, but the cluster has no record of it: run `ssictl volume adopt {name}` on its server"
     )
 }
 

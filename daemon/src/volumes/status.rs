@@ -27,16 +27,25 @@ pub(crate) fn problems(state: &State) -> impl Iterator<Item = health::Problem> {
     })
 }
 
+/// What a volume is about to run out of.
+pub(crate) fn shortages(volume: &Volume) -> impl Iterator<Item = String> {
+    let all = [
+        (volume.used_percent, "full"),
+        (volume.used_inodes_percent, "of its inodes used"),
+    ];
+    all.into_iter().filter_map(|(used, what)| {
+        used.filter(|used| *used >= FULL_PERCENT)
+            .map(|used| format!("{used} % {what}"))
+    })
+}
+
 /// A line for each volume.
 pub(crate) fn notes(state: &State) -> impl Iterator<Item = Problem> {
     all(state).into_iter().map(|v| {
         let server = v
             .server
             .map_or(String::new(), |node| format!(", served by n{node}"));
-        let full = v
-            .used_percent
-            .filter(|used| *used >= FULL_PERCENT)
-            .map_or(String::new(), |used| format!(", {used} % full"));
+        let full = String::from_iter(shortages(&v).map(|text| format!(", {text}")));
         Problem {
             kind: "volume".into(),
             node: v.server.unwrap_or(0),
@@ -58,7 +67,10 @@ impl Known {
             Disk::Failed => "failed",
             _ if synced.is_some() => "syncing",
             _ if self.record.alone.is_some_and(|other| other != node) => "stale",
-            Disk::UpToDate if said.is_some_and(|said| said.serves || said.is_connected) => {
+            Disk::UpToDate
+                if said.is_some_and(|said| said.serves || said.is_connected)
+                    || self.record.copies.len() == 1 =>
+            {
                 UP_TO_DATE
             }
             Disk::Inconsistent | Disk::Outdated => "stale",
@@ -109,6 +121,36 @@ impl Known {
         Some(self.problem(node, &text))
     }
 
+    /// What a node has found wrong with the data.
+    pub(super) fn faults(&self, node: u32) -> impl Iterator<Item = String> {
+        let said = self.report(node).cloned().unwrap_or_default();
+        let (health, is_server) = (said.health, self.record.server == node);
+        let all = [
+            health
+                .write_error
+                .map(|e| format!("it cannot be written: {e}")),
+            (health.ext4_errors > 0).then(|| {
+                format!(
+                    "ext4 has met {} errors: see `ssictl volume fsck`",
+                    health.ext4_errors
+                )
+            }),
+            health
+                .tracker_error
+                .map(|e| format!("a change of server may cost programs their locks: {e}")),
+            (said.differing > 0 && is_server).then(|| {
+                format!(
+                    "the copies differ in {} KiB: see `ssictl volume verify`",
+                    said.differing >> 10
+                )
+            }),
+            (said.generation > self.record.generation && is_server).then(|| {
+                "the cluster has an older record than its nodes: see `ssictl volume adopt`".into()
+            }),
+        ];
+        all.into_iter().flatten()
+    }
+
     pub(super) fn out_of_sync(&self) -> Option<Problem> {
         let node = self
             .record
@@ -134,6 +176,16 @@ impl Known {
                 .chain(clients),
         );
         let mut all = Vec::from_iter(nodes.iter().filter_map(|node| self.trouble(*node)));
+        for copy in &self.record.copies {
+            all.extend(
+                self.faults(copy.node)
+                    .map(|text| self.problem(copy.node, &text)),
+            );
+        }
+        if self.record.is_stopped {
+            let text = "it is stopped, and programs wait for `ssictl volume start`";
+            all.insert(0, self.problem(self.record.server, text));
+        }
         if all.is_empty()
             && (self.record.phase != Phase::Ready
                 || self.record.source.is_none() && self.server().is_none())
@@ -156,10 +208,14 @@ impl Known {
         };
         let mounted = Vec::from_iter(said().filter(|one| one.1.is_mounted).map(|one| one.0));
         let (bytes, used_percent) = said().find_map(|one| one.1.usage).unzip();
+        let (inodes, used_inodes_percent) = said().find_map(|one| one.1.inodes).unzip();
+        let health = self
+            .server()
+            .and_then(|node| Some(&self.report(node)?.health));
         let state = match record.phase {
-            Phase::Checking | Phase::Making => "creating",
+            Phase::Checking | Phase::Making | Phase::Trying => "creating",
             Phase::Ready if problems.is_empty() => "ok",
-            Phase::Ready if mounted.is_empty() => "down",
+            Phase::Ready if mounted.is_empty() || record.is_stopped => "down",
             Phase::Ready => "degraded",
             _ => "removing",
         };
@@ -185,6 +241,11 @@ impl Known {
             mounted,
             bytes,
             used_percent,
+            inodes,
+            used_inodes_percent,
+            ext4_errors: health.map(|health| health.ext4_errors),
+            writable: health.map(|health| health.write_error.is_none()),
+            keeps_locks: health.map(|health| health.tracker_error.is_none()),
             problems,
         }
     }

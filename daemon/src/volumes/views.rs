@@ -2,18 +2,19 @@
 
 //! Tells the agents of this node what the cluster knows, and starts them.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use unum_state::State;
 use unum_state::reach::Reach;
-use unum_volume::{DIRECTORY, Phase, RECORDS, SiteRole, View, replace};
+use unum_volume::{DIRECTORY, Phase, RECORDS, Record, SiteRole, View, replace};
 
-use super::{Known, number, removals};
+use super::{Known, ids, number, removals};
 use crate::base::command;
 use crate::membership::sites::Sites;
 use crate::this_node::{ThisNode, blocking};
@@ -70,7 +71,16 @@ fn of(state: &State, node: &ThisNode, socket: &Path) -> Vec<(View, bool)> {
     };
     let view = |known: Known| {
         let is_silent = known.report(own).is_none();
+        let is_near =
+            |other: &u32| *other != own && members.clone().any(|one| number(*one.0) == *other);
+        let others = known.reports.keys().copied().filter(is_near);
+        let mut others = others.map(|other| known.report(other)).peekable();
+        let is_unheard = known.server() == Some(own)
+            && others.peek().is_some()
+            && others.all(|said| said.is_some_and(|said| said.is_waiting));
         let view = View {
+            is_unheard,
+            obstacle: None,
             cluster: state.cluster.as_ref()?.id.to_string(),
             socket: socket.into(),
             own,
@@ -112,13 +122,51 @@ fn publish(state: &State, views: &[(View, bool)], is_first: bool) -> io::Result<
         }
     }
     for (view, is_silent) in views {
-        if View::read(&view.record.name)
-            .is_none_or(|old| old.record.id == view.record.id && old.revision != 0)
-        {
-            put(view, *is_silent || is_first)?;
+        let starts = *is_silent || is_first;
+        match View::read(&view.record.name) {
+            Some(old) if old.record.id != view.record.id || old.revision == 0 => {}
+            Some(old) if removals::is_newer(state, &old) => {
+                let kept = View {
+                    record: old.record,
+                    revision: old.revision,
+                    ..view.clone()
+                };
+                put(&kept, starts)?;
+            }
+            _ => put(view, starts)?,
         }
     }
     Ok(())
+}
+
+/// For each volume that this node has yet to mount, when its accounts were compared, and what came of that.
+type Compared = BTreeMap<u64, (Instant, Option<String>)>;
+
+/// Why this node must not begin to mount a volume.
+async fn obstacle(
+    node: &ThisNode,
+    state: &State,
+    record: &Record,
+    compared: &mut Compared,
+) -> Option<String> {
+    let has_begun = Path::new(DIRECTORY)
+        .join(&record.name)
+        .join("aside")
+        .exists();
+    if has_begun || record.phase != Phase::Ready || record.source.is_some() {
+        compared.remove(&record.id);
+        return None;
+    }
+    if compared
+        .get(&record.id)
+        .is_none_or(|last| last.0.elapsed() > AGAIN)
+    {
+        let refusal = ids::may_mount(node, &Known::of(state, &record.name).ok()?)
+            .await
+            .err();
+        compared.insert(record.id, (Instant::now(), refusal.map(|f| f.to_string())));
+    }
+    compared.get(&record.id)?.1.clone()
 }
 
 /// Runs for as long as the node does. Without volumes it sleeps.
@@ -139,9 +187,13 @@ pub(crate) async fn tend(node: Arc<ThisNode>, socket: PathBuf) {
     while membership.read().await.is_err() {
         sleep(AGAIN / 3).await;
     }
+    let mut compared = Compared::new();
     loop {
         let state = Arc::clone(&states.borrow_and_update());
-        let views = of(&state, &node, &socket);
+        let mut views = of(&state, &node, &socket);
+        for (view, _) in &mut views {
+            view.obstacle = obstacle(&node, &state, &view.record, &mut compared).await;
+        }
         if published.as_ref() != Some(&views) {
             let is_first = published.is_none();
             let done = blocking(move || publish(&state, &views, is_first).map(|()| views)).await;
@@ -152,7 +204,7 @@ pub(crate) async fn tend(node: Arc<ThisNode>, socket: PathBuf) {
         }
         let is_settled = published
             .as_ref()
-            .is_some_and(|all| all.iter().all(|one| !one.1));
+            .is_some_and(|all| all.iter().all(|one| !one.1 && one.0.obstacle.is_none()));
         match timeout(
             if is_settled { Duration::MAX } else { AGAIN },
             states.changed(),

@@ -3,7 +3,9 @@
 //! What `ssid` and the agents of volumes tell each other. All of it is stored, so fields are only ever added.
 #![forbid(unsafe_code)]
 
-use std::collections::BTreeMap;
+mod task;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr};
@@ -11,8 +13,16 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Of a [`Record`].
-pub const FORMAT: u32 = 1;
+pub use crate::task::{Growth, Limits, Owners, Quota, Task};
+
+/// Of a [`Record`]. A cluster writes it only when all its nodes know it.
+pub const FORMAT: u32 = 2;
+/// Has no [`Task`] and no [`Phase::Trying`]. Its first node copies the files in [`Phase::Making`].
+pub const FIRST_FORMAT: u32 = 1;
+/// The mount options that a volume takes over.
+pub const RESTRICTIONS: [&str; 3] = ["nodev", "noexec", "nosuid"];
+/// The name of a copy on the partition that its volume covers.
+pub const COPY_ON_PARTITION: &str = ".unum-disk";
 /// A [`Record`] is the value of this name and that of its volume.
 pub const RECORDS: &str = "unum/volumes/";
 /// A [`Report`] is the value of this name and `VOLUME/NODE`.
@@ -80,6 +90,22 @@ pub struct Record {
     pub alone: Option<u32>,
     /// What the agents are asked, with a random number for their answers.
     pub question: Option<(u64, Question)>,
+    /// Those of [`RESTRICTIONS`] with which it is mounted.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: BTreeSet<String>,
+    /// The IDs that its first files had.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub owners: Owners,
+    /// Whether an administrator has said that no node may serve it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_stopped: bool,
+    /// Grows with each change of its size or copies. So the nodes know the record of an older backup, which they must not follow.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub generation: u64,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The life of a volume.
@@ -91,6 +117,8 @@ pub enum Phase {
     Checking,
     /// Its two copies get their file system.
     Making,
+    /// It is served, and gets its files. The nodes still have their own.
+    Trying,
     /// It is served and mounted.
     Ready,
     /// It is only served.
@@ -133,6 +161,8 @@ pub enum Question {
     Repair(Replica),
     /// Unmount the volume.
     Remove,
+    /// Do this on these nodes.
+    Do(BTreeSet<u32>, Task),
 }
 
 /// The answer to a [`Question`].
@@ -153,6 +183,21 @@ pub struct Answer {
     pub usual: u64,
     /// The bytes that are to be taken over.
     pub used: u64,
+    /// [`Answer::room`] and [`Answer::usual`] on the partition of the mount point, if it has one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub partition: Option<(u64, u64)>,
+    /// Those of [`RESTRICTIONS`] that its own files have.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: BTreeSet<String>,
+    /// Of the files that are to be taken over.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub owners: Owners,
+    /// For [`Task::Quota`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub quotas: Vec<Quota>,
+    /// What an administrator should know.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub notes: Vec<String>,
 }
 
 /// The state of a copy, as DRBD names it.
@@ -204,6 +249,36 @@ pub struct Report {
     pub trouble: Option<String>,
     /// Where it has put files.
     pub notes: Vec<String>,
+    /// The inodes of the file system, and how many hundredths of them are used.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub inodes: Option<(u64, u64)>,
+    /// The bytes that it has done for the present question, and all of them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub progress: Option<(u64, u64)>,
+    /// Whether it should have the volume mounted, and gets no answer.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_waiting: bool,
+    /// What the server has found of itself.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub health: Health,
+    /// The bytes in which a verification has found the copies to differ.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub differing: u64,
+    /// The [`Record::generation`] that it follows.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub generation: u64,
+}
+
+/// What is wrong with the server of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// Why its last write has failed.
+    pub write_error: Option<String>,
+    /// The errors that ext4 has met since its last check.
+    pub ext4_errors: u64,
+    /// The last complaint of nfsdcld, which keeps the records that let clients get their locks back.
+    pub tracker_error: Option<String>,
 }
 
 /// What `ssid` knows of a volume. It keeps this in a file for the agent, which can thus start without it.
@@ -226,6 +301,12 @@ pub struct View {
     pub record: Record,
     /// The revision of the record; 0 if the cluster has it no longer.
     pub revision: u64,
+    /// Why this node must not begin to mount it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub obstacle: Option<String>,
+    /// Whether this node serves it, and all others wait for an answer.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_unheard: bool,
 }
 
 /// The address of a volume exists only at the main site.
@@ -343,7 +424,9 @@ impl Record {
                 );
             }
         }
-        let is_whole = self.format == FORMAT
+        let is_restriction = |option: &String| RESTRICTIONS.contains(&option.as_str());
+        let is_whole = (FIRST_FORMAT..=FORMAT).contains(&self.format)
+            && self.options.iter().all(is_restriction)
             && self.slot < MAX_VOLUMES
             && self.source.is_some() == self.copies.is_empty()
             && self.source.is_some() != self.address.is_some();
@@ -363,6 +446,23 @@ impl Record {
     pub fn other_than(&self, node: u32) -> Option<&Replica> {
         self.copy_on(node)
             .and(self.copies.iter().find(|copy| copy.node != node))
+    }
+
+    /// The [`Replica::device`] of a copy on the partition of the mount point. The agent keeps that in view there.
+    pub fn on_partition(&self) -> String {
+        format!("{DIRECTORY}/{}/partition/{COPY_ON_PARTITION}", self.name)
+    }
+
+    /// Where an administrator finds a copy while the volume is not mounted.
+    pub fn place_of(&self, copy: &Replica) -> String {
+        match &copy.device {
+            _ if self.copies.len() == 1 => self.from.clone(),
+            device if device.is_empty() => format!("{DIRECTORY}/{}/disk", self.name),
+            device if *device == self.on_partition() => {
+                format!("{}/{COPY_ON_PARTITION}", self.mount)
+            }
+            device => device.clone(),
+        }
     }
 
     /// What the nodes mount.

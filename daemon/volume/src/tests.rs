@@ -8,14 +8,20 @@ const VIEW: &str = include_str!("recorded/view-1.json");
 const REPORT: &str = include_str!("recorded/report-1.json");
 
 #[test]
-fn format_1_is_read_whole() {
-    let view: View = serde_json::from_str(VIEW).unwrap();
-    assert_eq!(view.record.fault(), None);
-    assert_eq!(json!(view), VIEW.parse::<Value>().unwrap());
-    assert_eq!(
-        json!(serde_json::from_str::<Report>(REPORT).unwrap()),
-        REPORT.parse::<Value>().unwrap()
+fn each_format_is_read_whole() {
+    let second = (
+        include_str!("recorded/view-2.json"),
+        include_str!("recorded/report-2.json"),
     );
+    for (text, report) in [(VIEW, REPORT), second] {
+        let view: View = serde_json::from_str(text).unwrap();
+        assert_eq!(view.record.fault(), None);
+        assert_eq!(json!(view), text.parse::<Value>().unwrap());
+        assert_eq!(
+            json!(serde_json::from_str::<Report>(report).unwrap()),
+            report.parse::<Value>().unwrap()
+        );
+    }
 }
 
 #[test]
@@ -46,6 +52,6 @@ fn no_agent_acts_on_a_harmful_record() {
     }
     assert!(!is_taken("/copies/0/device", "/home/disk".into()));
     assert!(!is_taken("/copies/0/node", 2.into()));
-    assert!(!is_taken("/format", 2.into()));
+    assert!(!is_taken("/format", 3.into()));
     assert!(is_taken("/mount", "/srv/Anna's $data".into()));
 }

@@ -53,6 +53,8 @@ pub enum Leg {
     Site,
     /// Three nodes as Debian installs them, with the packages of Unum and the engines of volumes.
     Volumes,
+    /// The same, with accounts that clash and partitions for `/home`.
+    Years,
     /// The same with podman and haproxy.
     Pods,
     /// Three nodes as Debian installs them, with the packages of Unum, and `/home` from n3.
@@ -116,6 +118,7 @@ impl Leg {
             Leg::Installed => "installed",
             Leg::Site => "site",
             Leg::Volumes => "volumes",
+            Leg::Years => "years",
             Leg::Pods => "pods",
             Leg::Office => "office",
             Leg::Tour => "tour",
@@ -155,7 +158,7 @@ impl Leg {
             Leg::CockpitAlone => (1, &["--cockpit", "--volumes", "--no-form", "--mem", "1024"]),
             Leg::Installed | Leg::Office => (3, &["--stock", "--mem", "1024"]),
             Leg::Site => (3, &["--stock", "--everyday", "--mem", "3072"]),
-            Leg::Volumes => (3, &["--stock", "--volumes", "--mem", "768"]),
+            Leg::Volumes | Leg::Years => (3, &["--stock", "--volumes", "--mem", "768"]),
             Leg::Pods => (3, &["--stock", "--pods", "--mem", "1024"]),
             Leg::Tour | Leg::Trio => (3, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
@@ -214,6 +217,7 @@ impl Leg {
         match self {
             Leg::Nfs | Leg::Everyday => crate::files::nfs::prepare(cluster),
             Leg::Volumes => crate::volumes::prepare(cluster),
+            Leg::Years => crate::volumes::years::prepare(cluster),
             Leg::Pods => crate::pods::prepare(cluster),
             Leg::Tour => crate::install::installed::setup::install_on_all(cluster),
             Leg::Office => crate::access::prepare(cluster),

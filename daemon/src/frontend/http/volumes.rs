@@ -62,4 +62,25 @@ pub(super) fn register(registry: &mut Registry, state: &State) {
         "What is used of that, to a hundredth",
         |v| Some(v.bytes? / 100 * v.used_percent?.min(100)),
     );
+    add("volume_inodes", "Inodes of its file system", |v| v.inodes);
+    add(
+        "volume_used_inodes",
+        "Those that are used, to a hundredth",
+        |v| Some(v.inodes?.saturating_mul(v.used_inodes_percent?.min(100)) / 100),
+    );
+    add(
+        "volume_ext4_errors",
+        "Errors that ext4 has met since its last check",
+        |v| v.ext4_errors,
+    );
+    add(
+        "volume_writable",
+        "1 if the last test write of its server has succeeded, else 0",
+        |v| v.writable.map(u64::from),
+    );
+    add(
+        "volume_keeps_locks",
+        "1 if nfsdcld has reported no error, else 0",
+        |v| v.keeps_locks.map(u64::from),
+    );
 }

@@ -8,14 +8,17 @@ use std::sync::mpsc::{Sender, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use unum_volume::{Disk, Phase, Record, Report, SiteRole, View};
+use unum_volume::{Disk, FIRST_FORMAT, Phase, Record, Report, SiteRole, View};
 
-use crate::answer::{answer, can_mount};
-use crate::cluster;
+use crate::answer::{answer, can_mount, must_have_packages};
 use crate::drbd::{self, Drbd};
+use crate::health::Watch;
+use crate::job::{Control, Job};
 use crate::machine::{Machine, Unit};
 use crate::mount::{self, Probe};
 use crate::pair::Pair;
+use crate::survey::Survey;
+use crate::{cluster, files, room};
 
 /// How often it looks for news.
 const TICK: Duration = Duration::from_millis(500);
@@ -29,6 +32,8 @@ struct Agent {
     reports: Sender<(View, Report)>,
     probe: Probe,
     pair: Pair,
+    watch: Watch,
+    job: Option<Job>,
     /// Until DRBD is watched.
     wake: Option<SyncSender<()>>,
     /// Whether the running engines know the present members.
@@ -47,6 +52,8 @@ pub fn run(view: View) -> Result<()> {
     let (machine, probe) = (Machine::of(&view), Probe::start(view.record.mount.clone()));
     let (report, pair) = Default::default();
     let mut agent = Agent {
+        watch: Watch::start(&machine),
+        job: None,
         machine,
         view,
         report,
@@ -88,7 +95,8 @@ fn erase(machine: &Machine) -> Result<()> {
     drop(fs::remove_file(machine.agent_link()));
     drop(fs::remove_dir_all(machine.path("nfs")));
     drop(fs::remove_dir(machine.path("mnt")));
-    let files = "engine settings key secret next.key next.secret begun device block place formatted was-ready has-failed covers aside has-moved is-new mount.new mount.error";
+    drop(fs::remove_dir(machine.path("partition")));
+    let files = "engine settings key secret next.key next.secret begun device block place formatted was-ready has-failed covers aside has-moved is-new is-local mount.new mount.error";
     files
         .split(' ')
         .for_each(|file| drop(fs::remove_file(machine.path(file))));
@@ -121,33 +129,58 @@ impl Agent {
             fs::read(View::path(&self.machine.name)).ok(),
             self.machine.serves(),
             self.machine.is_hushed(),
-            self.probe.usage().map(|usage| usage.1),
+            self.probe.usage(),
+            self.job.as_ref().map(Job::has_ended),
+            self.watch.news(&self.machine),
         )
     }
 
     fn tell(&mut self, is_busy: bool) {
         let report = &mut self.report;
-        (report.id, report.since, report.is_busy) = (self.view.record.id, self.view.since, is_busy);
+        (report.id, report.since) = (self.view.record.id, self.view.since);
+        report.generation = self.view.record.generation;
+        report.is_busy = is_busy || self.job.as_ref().is_some_and(|job| job.is_long);
+        report.progress = self.job.as_ref().and_then(Job::progress);
         report.trouble.take_if(|_| is_busy);
         drop(self.reports.send((self.view.clone(), report.clone())));
+    }
+
+    /// Has a job work on the present question, and on no other.
+    fn attend(&mut self) {
+        let question = self.view.record.question.clone();
+        let is_asked = |number| question.as_ref().is_some_and(|one| one.0 == number);
+        if let Some(job) = self.job.take_if(|job| job.has_ended()) {
+            self.report.answer = Some(job.answer());
+        }
+        self.report.answer.take_if(|answer| !is_asked(answer.to));
+        if let Some(job) = self.job.as_ref().filter(|job| !is_asked(job.number)) {
+            job.cancel();
+            self.job.take_if(|job| !job.is_long);
+        }
+        if let (Some(question), None, None) = (question, &self.job, &self.report.answer) {
+            let (machine, view, asked) =
+                (self.machine.clone(), self.view.clone(), question.clone());
+            let work = move |control: &Control| answer(&machine, &view, &asked, control);
+            self.job = Some(Job::start(&question, work));
+        }
     }
 
     /// Returns whether nothing is left to do.
     fn pass(&mut self) -> Result<bool> {
         self.view = View::read(&self.machine.name).unwrap_or_else(|| self.view.clone());
         self.is_applied &= !self.machine.configure(&self.view)?;
-        let (question, phase) = (self.view.record.question.clone(), self.view.record.phase);
-        if question.as_ref().map(|question| question.0)
-            != self.report.answer.as_ref().map(|answer| answer.to)
-        {
-            self.tell(question.is_some());
-            self.report.answer =
-                question.map(|question| answer(&self.machine, &self.view, &question));
+        self.attend();
+        let phase = self.view.record.phase;
+        if phase != Phase::Trying {
+            files::unprotect(&self.machine, &self.view.record)?;
         }
         let is_settled = match phase {
             Phase::Checking => true,
             Phase::Making => self.hold()?,
+            Phase::Trying => self.pass_on().and(self.hold())?,
             Phase::Ready => {
+                // Files that were copied out of the volume are out of date as soon as it is mounted again.
+                drop(fs::remove_file(self.machine.path("is-local")));
                 let (held, mounted) = (self.hold(), self.mount());
                 self.pass_on()?;
                 held? & mounted?
@@ -160,7 +193,7 @@ impl Agent {
             Phase::Removing | Phase::Deleting => self.remove().map(|()| true)?,
         };
         self.report.done = phase;
-        Ok(is_settled)
+        Ok(is_settled && self.job.is_none())
     }
 
     fn pass_on(&self) -> Result<()> {
@@ -168,7 +201,7 @@ impl Agent {
             return self.machine.remove(Unit::Gateway);
         }
         if !self.machine.is_installed(Unit::Gateway) {
-            self.machine.engine(&["needs", "socat", "socat"])?;
+            must_have_packages(&self.view, false)?;
             self.machine.install(Unit::Gateway, true)?;
             self.machine.start(Unit::Gateway)?;
         }
@@ -178,6 +211,9 @@ impl Agent {
     /// Before the first mount, the files that this machine has there make way.
     fn set_aside(&self) -> Result<()> {
         if !self.machine.has("aside") {
+            if let Some(why) = &self.view.obstacle {
+                bail!("{why}");
+            }
             can_mount(&self.machine, &self.view)?;
             self.machine.engine(&["set_aside"])?;
         }
@@ -186,14 +222,17 @@ impl Agent {
 
     fn mount(&mut self) -> Result<bool> {
         let (machine, record) = (&self.machine, &self.view.record);
-        self.report.usage = self.probe.usage();
+        let usage = self.probe.usage();
+        self.report.usage = usage.map(|usage| usage[0]);
+        self.report.inodes = usage.map(|usage| usage[1]).filter(|inodes| inodes.0 > 0);
         self.report.is_mounted = false;
         // The site may have mounted it.
         if machine.has("aside") || !mount::is_mounted(record)? {
             self.set_aside()?;
             machine.install(Unit::Mount, true)?;
         }
-        self.report.is_mounted = self.report.usage.is_some();
+        self.report.is_mounted = usage.is_some();
+        self.report.is_waiting = usage.is_none();
         let aside = format!("{}.local", record.mount);
         self.report.notes = Vec::from_iter(
             (machine.has("has-moved") && Path::new(&aside).exists())
@@ -228,7 +267,9 @@ impl Agent {
             self.report.disk,
             self.report.is_connected,
             self.report.synced,
+            self.report.differing,
         ) = Default::default();
+        self.report.health = self.watch.health(&self.machine);
         let (machine, view) = (&self.machine, &self.view);
         if machine.copy(view, "key").is_none() {
             if let Some(record) = renumbered(view, &machine.read("key").unwrap_or_default()) {
@@ -236,17 +277,25 @@ impl Agent {
             }
             machine.remove(Unit::Server)?;
             machine.remove(Unit::Disk)?;
-            if view.record.copy_on(view.own).is_none() {
+            let Some(copy) = view.record.copy_on(view.own) else {
                 return Ok(true);
-            }
+            };
             ensure!(
                 machine.copy(view, "next.key").is_some(),
                 "it has lost its copy: see `ssictl volume repair`"
             );
+            if view.record.copies.len() == 2 && machine.copy(view, "begun").is_none() {
+                room::for_copy(machine, &view.record, copy)?;
+            }
             machine.engine(&["make_copy"])?;
         }
         let is_single = view.record.copies.len() == 1;
-        if is_single {
+        if is_single && view.record.is_stopped {
+            self.report.disk = Disk::UpToDate;
+            return machine.remove(Unit::Server).map(|()| true);
+        }
+        // Files that are shared where they are do not move.
+        if is_single && view.record.from == view.record.mount {
             self.set_aside()?;
         }
         machine.install(Unit::Server, is_single)?;
@@ -267,7 +316,7 @@ impl Agent {
         self.is_applied = applied.is_ok();
         if is_single {
             (self.report.serves, self.report.disk) = (true, Disk::UpToDate);
-            return applied.map(|()| true);
+            return applied.and(self.watch.tend(machine, view, None));
         }
         if let Some(wake) = self.wake.take() {
             drbd::watch(&machine.name, wake);
@@ -278,15 +327,36 @@ impl Agent {
             self.report.is_connected,
             self.report.synced,
         ) = (drbd.disk, drbd.is_connected, drbd.synced);
+        self.report.differing = drbd.differing_kib * 1024;
         if view.record.phase == Phase::Making {
             return self.make(drbd);
         }
-        if !machine.has("was-ready") {
+        // Some file systems cannot reserve room.
+        drop(room::fill_holes(machine));
+        if view.record.phase != Phase::Trying && !machine.has("was-ready") {
             machine.engine(&["mark", "was-ready"])?;
         }
         let result = self.pair.tend(machine, view, drbd);
+        let watched = self.watch.tend(machine, view, Some(drbd));
         self.report.serves = machine.serves() && !drbd.is_frozen;
-        applied.and(result)
+        applied?;
+        Ok(result? & watched?)
+    }
+
+    fn format(&self) -> Result<()> {
+        let record = &self.view.record;
+        let files = Survey::of(record.from.as_ref(), &Control::default())?.files;
+        let (inodes, mut words) = ((2 * files).to_string(), vec!["format"]);
+        // mkfs.ext4 expects files of 16 KiB.
+        if 2 * files >= record.bytes / 16384 {
+            words.extend(["-N", &inodes]);
+        }
+        if record.format == FIRST_FORMAT {
+            self.set_aside()?;
+        } else {
+            words.extend(["-O", "quota"]);
+        }
+        self.machine.engine(&words).map(drop)
     }
 
     fn make(&mut self, drbd: Drbd) -> Result<bool> {
@@ -299,22 +369,21 @@ impl Agent {
                 "it does not reach the other copy at UDP port {}",
                 570 + u32::from(self.view.record.slot)
             );
-            self.set_aside()?;
             self.tell(true);
-            self.unmade = self
-                .machine
-                .engine(&["format"])
-                .err()
-                .map(|e| e.to_string());
+            self.unmade = self.format().err().map(|e| e.to_string());
         }
         if let Some(why) = &self.unmade {
             self.machine.engine(&["give_up"])?;
             bail!("the files cannot be copied: {why}");
         }
+        let phase = match self.view.record.format {
+            FIRST_FORMAT => Phase::Ready,
+            _ => Phase::Trying,
+        };
         cluster::write(
             &self.view,
             &Record {
-                phase: Phase::Ready,
+                phase,
                 ..self.view.record.clone()
             },
         )
@@ -322,6 +391,7 @@ impl Agent {
     }
 
     fn remove(&mut self) -> Result<()> {
+        ensure!(self.job.is_none(), "it waits for the end of its last job");
         // A further attempt is no progress, or the command would wait for ever.
         if self.removing.replace(self.view.record.phase) != Some(self.view.record.phase) {
             self.tell(true);
@@ -330,28 +400,31 @@ impl Agent {
         [Unit::Gateway, Unit::Mount, Unit::Server, Unit::Disk]
             .into_iter()
             .try_for_each(|unit| machine.remove(unit))?;
-        let (mut notes, holds) = (Vec::new(), machine.copy(&self.view, "key").is_some());
-        if holds && record.phase == Phase::Deleting {
+        let mut notes = Vec::new();
+        let place = machine.copy(&self.view, "key").map(|copy| {
+            // A name like /dev/sdb may be another disk by now.
+            let link = machine.path("device").read_link().ok();
+            let link = link.filter(|link| link.starts_with("/dev"));
+            link.map_or(record.place_of(copy), |link| link.display().to_string())
+        });
+        if let Some(place) = place.as_ref().filter(|_| record.phase == Phase::Deleting) {
             machine.engine(&["delete_data"])?;
-        } else if holds {
+            notes.push(format!("the data in {place} is deleted"));
+        } else if let Some(place) = place {
             let is_behind = record.alone.is_some_and(|node| node != self.view.own);
             notes.push(format!(
-                "{} stays in {}",
+                "{} stays in {place}",
                 if is_behind {
                     "a stale copy"
                 } else {
                     "the data"
-                },
-                machine
-                    .path("device")
-                    .read_link()
-                    .unwrap_or(record.from.clone().into())
-                    .display()
+                }
             ));
         }
         // Files that were copied into the volume are out of date by now.
         let is_stale =
-            machine.has("formatted") && machine.has("was-ready") && record.from == record.mount;
+            machine.has("formatted") && machine.has("was-ready") && record.from == record.mount
+                || machine.has("is-local");
         if machine.has("has-moved") && (is_stale || machine.engine(&["put_back"]).is_err()) {
             let place = if Path::new(&record.mount).join(".unum-local").exists() {
                 "/.unum-local"

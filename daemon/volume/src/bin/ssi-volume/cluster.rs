@@ -6,7 +6,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use unum_api::INTERFACE;
@@ -61,6 +61,10 @@ pub fn confirmed(view: &View) -> Result<View> {
     let record = Record::parse(&found.value)
         .filter(|now| now.id == view.record.id)
         .context("the volume was removed")?;
+    ensure!(
+        record.generation >= view.record.generation,
+        "the cluster has an older record: see `ssictl volume adopt`"
+    );
     Ok(View {
         record,
         revision: found.revision,
@@ -99,7 +103,8 @@ pub fn withdraw_report(view: &View) {
     }));
 }
 
-/// Starts a thread that writes the newest report, as soon as it can.
+/// Starts a thread that writes the newest report, as soon as it can. It does so again for each revision of the record, because the
+/// restore of a backup takes reports away.
 pub fn reporter() -> (Sender<(View, Report)>, JoinHandle<()>) {
     let (sender, reports) = channel::<(View, Report)>();
     let (mut written, mut due) = (None, None);
@@ -110,11 +115,11 @@ pub fn reporter() -> (Sender<(View, Report)>, JoinHandle<()>) {
         }
         if let Some((view, report)) = &due
             && view.revision != 0
-            && written.as_ref() != Some(report)
+            && written != Some((view.revision, report.clone()))
         {
             written = set(view, &report_name(view), None, report)
                 .ok()
-                .map(|()| report.clone());
+                .map(|()| (view.revision, report.clone()));
         }
     };
     (sender, thread::spawn(work))

@@ -90,10 +90,11 @@ impl Seen {
             _ if drbd.is_frozen && (has_lost || self.lasted_s >= FROZEN_S) => Step::Abandon,
             _ if drbd.stands_alone && drbd.disk != Disk::Failed => Step::Connect,
             _ if drbd.is_frozen => Step::Wait("writes wait for the other copy, or for a quorum"),
+            _ if record.is_stopped && self.serves => Step::Yield,
             Disk::Failed if self.serves && drbd.peer_disk == Disk::UpToDate => Step::Yield,
             Disk::Failed => Step::Wait("its disk has failed: see `ssictl volume repair`"),
             _ if self.serves && is_asked => Step::Yield,
-            _ if self.serves || drbd.peer_is_primary => Step::Rest,
+            _ if self.serves || drbd.peer_is_primary || record.is_stopped => Step::Rest,
             _ if drbd.peer_disk == Disk::Failed
                 && !self.was_equal
                 && record.alone != Some(self.own) =>

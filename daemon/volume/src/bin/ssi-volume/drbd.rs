@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
-use unum_volume::Disk;
+use unum_volume::{Disk, Record};
 
 use crate::machine::output;
 
@@ -26,6 +26,27 @@ pub struct Drbd {
     pub peer_disk: Disk,
     /// How far a resync is, in thousandths.
     pub synced: Option<u64>,
+    pub is_verifying: bool,
+    /// What a verification has found, and no resync has mended yet.
+    pub differing_kib: u64,
+    pub size_kib: u64,
+}
+
+fn minor(record: &Record) -> u32 {
+    740 + u32::from(record.slot)
+}
+
+pub fn device(record: &Record) -> String {
+    format!("/dev/drbd{}", minor(record))
+}
+
+/// How far a verification is, by the text of `/proc/drbd`.
+pub fn verified_percent(status: &str, record: &Record) -> Option<u64> {
+    let own = status
+        .split_once(&format!("{}: cs:Verify", minor(record)))?
+        .1;
+    let number = own.split_once("verified:")?.1.split_once('.')?.0;
+    number.trim().parse().ok()
 }
 
 fn disk(word: &str) -> Disk {
@@ -68,7 +89,10 @@ impl Drbd {
         let behind = number("peer-device", "out-of-sync").saturating_mul(1000)
             / number("device", "size").max(1);
         let is_connected = field("connection", "connection") == "Connected";
-        Self {
+        let replication = field("peer-device", "replication");
+        let is_verifying = replication.starts_with("Verify");
+        let is_syncing = is_connected && !is_verifying && replication != "Established";
+        let mut drbd = Self {
             is_primary: field("resource", "role") == "Primary",
             is_frozen: !["no", ""].contains(&field("resource", "suspended")),
             is_connected,
@@ -76,9 +100,15 @@ impl Drbd {
             peer_is_primary: field("connection", "role") == "Primary",
             disk: disk(field("device", "disk")),
             peer_disk: disk(field("peer-device", "peer-disk")),
-            synced: (is_connected && field("peer-device", "replication") != "Established")
-                .then(|| 1000_u64.saturating_sub(behind)),
+            synced: is_syncing.then(|| 1000_u64.saturating_sub(behind)),
+            is_verifying,
+            differing_kib: 0,
+            size_kib: number("device", "size"),
+        };
+        if drbd.is_in_sync() {
+            drbd.differing_kib = number("peer-device", "out-of-sync");
         }
+        drbd
     }
 
     pub fn is_in_sync(&self) -> bool {

@@ -14,6 +14,12 @@ const UNITS: &str = "/etc/systemd/system";
 /// With a short `timeo`, a client soon gives up the connection to a dead server. Its requests never fail.
 const OPTIONS: &str = "vers=4.2,hard,timeo=50,retry=0";
 
+/// What DRBD offers of a copy with so many bytes. The rest has its metadata.
+pub fn usable_kib(bytes: u64) -> u64 {
+    let kib = bytes / 1024;
+    (kib - kib / 32768).saturating_sub(1024)
+}
+
 /// Runs a program for at most so many seconds, or without a limit for 0.
 pub fn output(seconds: &str, words: &[&str]) -> Result<String> {
     let done = Command::new("timeout")
@@ -41,6 +47,7 @@ pub enum Unit {
     Gateway,
 }
 
+#[derive(Clone)]
 pub struct Machine {
     pub name: String,
 }
@@ -74,7 +81,7 @@ impl Machine {
     }
 
     pub fn engine(&self, words: &[&str]) -> Result<String> {
-        let takes_hours = matches!(words, ["used" | "format" | "delete_data"]);
+        let takes_hours = matches!(words, ["format" | "delete_data", ..]);
         output(
             if takes_hours { "0" } else { "300" },
             &[&["bash", &self.path("engine").to_string_lossy()], words].concat(),
@@ -87,6 +94,8 @@ impl Machine {
         let address = |node| view.members.get(&node).map(|member| member.0.to_string());
         let (other, source) = (record.other_than(view.own), record.source.as_ref());
         let members = view.members.values().filter(|member| member.0.is_ipv4());
+        let mut options = vec![source.map_or(OPTIONS, |source| &source.options)];
+        options.extend(record.options.iter().map(String::as_str));
         let settings = [
             ("AGENT", "/usr/libexec/ssi-volume".into()),
             ("NAME", self.name.clone()),
@@ -98,10 +107,10 @@ impl Machine {
                 "TYPE",
                 source.map_or("nfs", |source| &source.fs_type).into(),
             ),
-            (
-                "OPTIONS",
-                source.map_or(OPTIONS, |source| &source.options).into(),
-            ),
+            ("OPTIONS", options.join(",")),
+            ("CLIENT", format!("unum-{}-{}", view.cluster, view.own)),
+            ("FORMAT", record.format.to_string()),
+            ("USABLE_KIB", usable_kib(record.bytes).to_string()),
             ("CACHE", flag(view.caches())),
             ("FAR", flag(view.site == Some(SiteRole::Far))),
             (
@@ -157,9 +166,11 @@ impl Machine {
         let text = String::from_iter(
             settings.map(|(key, value)| format!("{key}='{}'\n", value.replace('\'', r"'\''"))),
         );
+        // A new engine may need new settings.
+        let is_new = replace(&self.path("settings"), text.as_bytes())
+            .with_context(|| format!("cannot write to {DIRECTORY}"))?;
         replace(&self.path("engine"), include_bytes!("engine"))?;
-        replace(&self.path("settings"), text.as_bytes())
-            .with_context(|| format!("cannot write to {DIRECTORY}"))
+        Ok(is_new)
     }
 
     fn unit(&self, unit: Unit) -> String {
@@ -287,6 +298,23 @@ impl Machine {
             self.engine(&["inside", if is_frozen { "hush" } else { "speak" }])?;
         }
         Ok(())
+    }
+
+    /// The PID of the server, if this machine is that.
+    pub fn server(&self) -> Option<u32> {
+        let text = fs::read_to_string(format!("/run/unum-volume-{}/pid", self.name));
+        text.ok()?.trim().parse().ok()
+    }
+
+    /// An entry of the runtime directory, as the server sees it. `files` is what it exports.
+    pub fn served(&self, entry: &str) -> Result<PathBuf> {
+        let (pid, name) = (self.server().context("it does not serve")?, &self.name);
+        Ok(format!("/proc/{pid}/root/run/unum-volume-{name}/{entry}").into())
+    }
+
+    /// Exists while the directory that the volume takes over is read-only.
+    pub fn protection(&self) -> PathBuf {
+        format!("/run/unum-protected-{}", self.name).into()
     }
 
     pub fn serves(&self) -> bool {

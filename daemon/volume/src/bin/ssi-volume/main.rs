@@ -8,9 +8,17 @@ mod answer;
 mod cluster;
 mod decide;
 mod drbd;
+mod files;
+mod health;
+mod job;
 mod machine;
 mod mount;
 mod pair;
+mod quota;
+mod records;
+mod room;
+mod survey;
+mod upkeep;
 
 use std::process::ExitCode;
 
@@ -22,8 +30,13 @@ const PEER_IS_OUTDATED: u8 = 4;
 
 fn run(words: &[String]) -> Result<u8> {
     let [verb, name] = words else {
-        bail!("usage: ssi-volume run|fence|leave|users NAME; systemd, DRBD and ssid run this");
+        bail!(
+            "usage: ssi-volume run|fence|leave|users NAME, or prepare-records DIRECTORY; systemd, DRBD and ssid run this"
+        );
     };
+    if verb == "prepare-records" {
+        return records::prepare(name.as_ref()).map(|()| 0);
+    }
     match (verb.as_str(), View::read(name)) {
         ("run", Some(view)) => agent::run(view).map(|()| 0),
         ("leave", Some(view)) => pair::leave(&view).map(|()| 0),

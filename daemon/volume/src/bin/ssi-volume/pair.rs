@@ -10,7 +10,7 @@ use unum_volume::{Disk, Record, View};
 
 use crate::cluster;
 use crate::decide::{Seen, Step, verdict};
-use crate::drbd::Drbd;
+use crate::drbd::{Drbd, device};
 use crate::machine::{Machine, Unit, output};
 
 /// After two failed starts, a server leaves the other copy its turn.
@@ -78,7 +78,12 @@ impl Pair {
             Step::Connect => {
                 let has_lost = !drbd.is_primary
                     && cluster::confirmed(view).is_ok_and(|now| now.record.alone == Some(other));
-                machine.engine(&["connect", "--discard-my-data"][..=usize::from(has_lost)])?;
+                let resource = format!("unum-{}", machine.name);
+                let mut words = vec!["drbdadm", "connect", &resource];
+                if has_lost {
+                    words.insert(2, "--discard-my-data");
+                }
+                output("300", &words)?;
                 sleep(Duration::from_secs(1));
             }
         }
@@ -117,7 +122,10 @@ pub fn fence(view: &View) -> Result<()> {
     ask_for_verdict(&machine, view)?;
     // DRBD would go on by itself after the answer, but on that path Linux 7.3 sleeps in an RCU critical section.
     if Drbd::of(&machine.name).is_ok_and(|drbd| drbd.is_frozen && drbd.disk == Disk::UpToDate) {
-        drop(machine.engine(&["resume"]));
+        drop(output(
+            "300",
+            &["drbdsetup", "resume-io", &device(&view.record)],
+        ));
     }
     drop(machine.hush(false));
     Ok(())

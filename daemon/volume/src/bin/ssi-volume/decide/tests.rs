@@ -110,3 +110,12 @@ fn a_move_that_fails_is_not_repeated() {
         (Step::Rest, None)
     );
 }
+
+#[test]
+fn nobody_serves_a_stopped_volume() {
+    let (mut seen, mut record) = (parted(Disk::UpToDate), standing_by().1);
+    record.is_stopped = true;
+    assert_eq!(seen.step(&record), Step::Rest);
+    seen.serves = true;
+    assert_eq!(seen.step(&record), Step::Yield);
+}
