@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT OR Apache-2.0
-# shellcheck shell=bash disable=SC2016,SC2154
+# shellcheck shell=bash disable=SC2016,SC2154,SC2317
 #
 # The steps of pause.rs. They follow those of reboot.sh.
 
@@ -47,17 +47,17 @@ begin_park() {
 [ "\$1" = freeze ] && touch $LOGS/ahead || exit 0
 until [ -e $LOGS/pause ]; do sleep 0.1; done
 END
-    rm -f $LOGS/{ahead,pause}
+    rm -f "$LOGS"/{ahead,pause}
     park &
     parking=$!
-    soon test -e $LOGS/ahead
+    soon test -e "$LOGS"/ahead
 }
 
 # Lets it go on. Sets what the pause has moved to and from the disk, and what ssid says of the memory of the program NAME.
 end_park() {
     moved=$(moved_mib)
-    touch $LOGS/pause
-    wait $parking
+    touch "$LOGS"/pause
+    wait "$parking"
     moved=$(($(moved_mib) - moved))
     rm -r /etc/ssid/hooks.d
     read -r skipped hashed written < <(grep "the pause of $(pid "$1") " /var/log/ssid.log | tail -n 1 | grep -o '[0-9]* MiB' | tr -dc '0-9\n' | xargs)

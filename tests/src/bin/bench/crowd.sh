@@ -16,6 +16,6 @@ tmux new -d vim
 quiet=0
 while ((quiet < 5)); do
     sleep 1
-    if ps -u "$UID" -o stat=,comm= | grep -v ' ps$' | grep -q '^[RD]'; then quiet=0; else quiet=$((quiet + 1)); fi
+    if pgrep -u "$UID" -r R,D >/dev/null; then quiet=0; else quiet=$((quiet + 1)); fi
 done
 for pid in $(pgrep -u "$UID"); do cat "/proc/$pid/status" 2>/dev/null; done | awk '/^RssAnon/ { sum += $2 } END { print sum / 1024 }'

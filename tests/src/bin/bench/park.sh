@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT OR Apache-2.0
-# shellcheck shell=bash disable=SC2016
+# shellcheck shell=bash disable=SC2016,SC2317
 #
 # The steps of park.rs.
 
@@ -48,7 +48,7 @@ interpreters() {
     done
     for i in \$(seq 4); do setsid -f Rscript -e \"x = runif(2e6); Sys.sleep(1e6)\"; done
     for i in \$(seq 13); do setsid -f bash -c \"sleep 1000000; true\"; done'"
-    are_idle() { (($(pgrep -cu user -x 'python3|perl|R|sleep') == 49)) && ! ps -u user -o stat= | grep -q '^[RD]'; }
+    are_idle() { (($(pgrep -cu user -x 'python3|perl|R|sleep') == 49)) && ! pgrep -u user -r R,D >/dev/null; }
     soon are_idle
 }
 
