@@ -142,7 +142,7 @@ unix = _socket.socket(1); unix.bind(os.getcwd() + '/socket'); unix.listen()""")
     socket.socket(socket.AF_UNIX).connect("socket")
     job("os.kill(child, 9)")
     job.kill()
-    refused(f"resume {job.pid}", "no image")
+    refused(f"resume {job.pid}", "nothing of it waits for a resume")
 
 
 def output():

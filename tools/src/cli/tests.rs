@@ -158,7 +158,21 @@ fn an_unknown_command_gets_a_tip() {
 
 #[test]
 fn released_arguments_remain() {
-    let today = unum_api::testing::arguments(grammar());
+    let mut today = unum_api::testing::arguments(grammar());
+    // The grammar lists no values of `--namespace`, so the only one of the releases is tried.
+    for (path, rest) in [
+        ("delete", "pod a"),
+        ("describe", "pod a"),
+        ("get", "pods"),
+        ("rollout history", "deployment/a"),
+        ("rollout restart", "deployment/a"),
+        ("rollout status", "deployment/a"),
+        ("rollout undo", "deployment/a"),
+        ("scale", "deployment/a --replicas 1"),
+    ] {
+        meaning(&format!("ssictl {path} {rest} -n default"));
+        today.push(format!("{path} -n, --namespace default"));
+    }
     unum_api::testing::keeps_released("ssictl", today);
 }
 
