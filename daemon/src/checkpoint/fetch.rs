@@ -14,7 +14,8 @@ use zerocopy::IntoBytes;
 
 use super::error::{Result, damaged, declined, no_image};
 use super::format::{Entry, FORMAT_SINCE, Slot, decode_head, label_as_format_1};
-use super::reader::{each_entry, must_match, slots_of};
+use super::frames::slots_of;
+use super::reader::{each_entry, must_match};
 use super::store::{Claim, HEAD, PAGES, Store, files_of, index_name, is_name};
 use super::writer::Writer;
 use super::{Images, wait};

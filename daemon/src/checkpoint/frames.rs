@@ -6,10 +6,23 @@ use std::ops::Range;
 
 use ssi::proto::pages::{MAX_PAGES, PAGE_BYTES, PageRun};
 use ssi::proto::runs::{Runs, runs_apart};
+use zerocopy::FromBytes;
 
 use super::error::{Result, damaged};
-use super::format::Entry;
-use super::reader::{Place, slots_of};
+use super::format::{Entry, Slot};
+
+/// The most for an entry, and for its data.
+pub(super) const MAX_ENTRY_BYTES: usize = 256 << 10;
+
+/// Where an entry is in its index, its length, and its hash. It may be read again much later.
+pub(super) type Place = (u64, u32, u64);
+
+pub(super) fn slots_of(entry: &Entry) -> Result<&[Slot]> {
+    let bytes = entry.bytes as usize;
+    let all = <[Slot]>::ref_from_bytes(&entry.slots).ok();
+    all.filter(|all| bytes <= MAX_ENTRY_BYTES && all.len() == bytes.div_ceil(PAGE_BYTES))
+        .ok_or_else(|| damaged("its index is invalid"))
+}
 
 /// The runs in the tail of a frame whose data has so many bytes, and is not at hand.
 pub(super) fn described(

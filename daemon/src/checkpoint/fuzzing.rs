@@ -4,7 +4,8 @@
 
 use super::archive::unpack;
 use super::format::decode_head;
-use super::reader::{each_entry, slots_of};
+use super::frames::slots_of;
+use super::reader::each_entry;
 use super::records::Summary;
 use super::rewrite::Changes;
 use super::store::Store;

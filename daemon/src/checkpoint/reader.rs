@@ -15,33 +15,19 @@ use prost::Message;
 use ssi::proto::pages::PAGE_BYTES;
 use ssi::proto::tape::FULL_LIST_BYTES;
 use twox_hash::{XxHash3_64, XxHash3_128};
-use zerocopy::FromBytes;
 
 use super::error::{Result, damaged};
 use super::format::{Detail, Entry, Part, Slot};
-use super::frames::Frames;
+use super::frames::{Frames, MAX_ENTRY_BYTES, Place, slots_of};
 use super::pages::{Batch, Worker};
 use super::store::{Claim, PAGES, Store, index_name};
 use crate::transport::messages::checkpoint::Head;
 
-/// The most for an entry, and for its data.
-pub(super) const MAX_ENTRY_BYTES: usize = 256 << 10;
-
 /// How many entries are read ahead at most. Some have no data.
 const AHEAD_ENTRIES: usize = 64;
 
-/// Where an entry is in its index, its length, and its hash. It may be read again much later.
-pub(super) type Place = (u64, u32, u64);
-
 fn decode(body: &[u8]) -> Result<Entry> {
     Entry::decode(body).map_err(|_| damaged("its index is invalid"))
-}
-
-pub(super) fn slots_of(entry: &Entry) -> Result<&[Slot]> {
-    let bytes = entry.bytes as usize;
-    let all = <[Slot]>::ref_from_bytes(&entry.slots).ok();
-    all.filter(|all| bytes <= MAX_ENTRY_BYTES && all.len() == bytes.div_ceil(PAGE_BYTES))
-        .ok_or_else(|| damaged("its index is invalid"))
 }
 
 pub(super) fn must_match(slots: &[Slot], data: &[u8]) -> Result<()> {

@@ -16,9 +16,10 @@ use zerocopy::IntoBytes;
 use super::ahead::{Basis, Page};
 use super::error::Result;
 use super::format::{Entry, Part, Slot};
+use super::frames::{MAX_ENTRY_BYTES, slots_of};
 use super::page_file::{PageFile, ReadBack};
 use super::pages::{Batch, SKIP};
-use super::reader::{MAX_ENTRY_BYTES, each_entry, slots_of};
+use super::reader::each_entry;
 use super::store::{Claim, index_name};
 use crate::transport::messages::checkpoint::Head;
 

@@ -24,10 +24,10 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::checkpoint::error::{Error, Result, shown};
 use crate::checkpoint::format::{Entry, Slot};
-use crate::checkpoint::frames::{described, end_of};
+use crate::checkpoint::frames::{described, end_of, slots_of};
 use crate::checkpoint::pages::Batch;
 use crate::checkpoint::random;
-use crate::checkpoint::reader::{Opened, slots_of};
+use crate::checkpoint::reader::Opened;
 use crate::module::tape::Tape;
 
 /// A request of this size is that of a scan, and gets whole huge pages.
