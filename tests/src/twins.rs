@@ -60,6 +60,7 @@ const PROGRAMS: &[&str] = &[
     "broken-sockets",
     "child-signal",
     "continued",
+    "deleted-set-id",
     "faulty-write",
     "faulty-write-tmpfs",
     "landlock",

@@ -141,8 +141,11 @@ impl Kind for Memory {
         (written == data.len()).then_some(()).ok_or(ENOSPC)
     }
 
-    /// The program may have synced a file already that it is about to give a name.
-    fn complete(&self, ends: &[Held], _state: &[u8]) -> Result {
+    fn complete(&self, ends: &[Held], state: &[u8]) -> Result {
+        if let (Some(file), Ok(state)) = (ends.first(), state_in(state)) {
+            nameless::restore_set_ids(file, &state);
+        }
+        // The program may have synced a file already that it is about to give a name.
         let linkable = ends.first().filter(|file| file.is_linkable());
         linkable.map_or(Ok(()), |file| file.fsync(0, i64::MAX, false))
     }

@@ -16,6 +16,7 @@ use crate::sys::task;
 const SPARE_DIRECTORY: &[u8] = b"/var/tmp";
 /// Maximum size of a file that is kept in memory if no directory takes it.
 const MAX_IN_MEMORY_BYTES: u64 = 64 << 20;
+const SET_IDS: u32 = 0o6000;
 
 /// Whether the target creates this file without a name in its directory.
 pub fn keeps_place(file: &Held) -> bool {
@@ -97,8 +98,7 @@ pub(super) fn create(
     };
     let attributes = SetAttr {
         valid: (SetAttr::MODE | SetAttr::UID | SetAttr::GID).into(),
-        // A set-ID bit could bring back a group that the user has left.
-        mode: (state.mode & 0o1777).into(),
+        mode: (state.mode & MemoryState::MODE & !SET_IDS).into(),
         uid: state.uid.into(),
         gid: state.gid.into(),
         size: bytes.into(),
@@ -115,6 +115,19 @@ pub(super) fn create(
         .and_then(|()| file.as_opener(|| file.again(access | flag::LARGE)));
     file.put_now();
     opened
+}
+
+/// Gives a file its set-ID bits, after its contents, because a write clears them. Its user sets them, so that they bring back no
+/// group that he has left. A file of another user stays without them.
+pub(super) fn restore_set_ids(file: &Held, state: &MemoryState) {
+    if state.mode & MemoryState::IN_PLACE != 0 && state.mode & SET_IDS != 0 {
+        let mode = SetAttr {
+            valid: SetAttr::MODE.into(),
+            mode: (state.mode & MemoryState::MODE).into(),
+            ..SetAttr::default()
+        };
+        let _ = file.as_opener(|| file.setattr(&mode));
+    }
 }
 
 /// A set-ID program such as `su` lends its rights to no file.
