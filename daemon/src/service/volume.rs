@@ -56,20 +56,29 @@ impl Caller {
         })
     }
 
+    /// Changes the volume `name` by work that takes long, and tells the client how far that is.
+    async fn change_attended(
+        &self,
+        (action, subject): (&'static str, &str),
+        name: &str,
+        client: &mut impl Client<VolumeReply>,
+        work: impl AsyncFnOnce(Named<'_>) -> Result<Volume, Failure>,
+    ) -> Reply {
+        let (node, audience) = (&self.lifecycle.cluster()?.node, Audience::default());
+        let work = work(Named::new(node, name).before(&audience));
+        self.change_volume(action, subject, attended(client, &audience, work))
+            .await
+    }
+
     pub(crate) async fn create_volume(
         &self,
         p: CreateVolumeParameters,
         client: &mut impl Client<VolumeReply>,
     ) -> Reply {
-        let (cluster, audience) = (self.lifecycle.cluster()?, Audience::default());
-        let volume = Named::new(&cluster.node, &p.name).before(&audience);
-        let work = attended(
-            client,
-            &audience,
-            volume.create(&p, &cluster.placement.incoming),
-        );
-        self.change_volume("CreateVolume", &subject(&p.name, p.dry_run), work)
-            .await
+        let incoming = &self.lifecycle.cluster()?.placement.incoming;
+        let audit = ("CreateVolume", &*subject(&p.name, p.dry_run));
+        let work = async |v: Named<'_>| v.create(&p, incoming).await;
+        self.change_attended(audit, &p.name, client, work).await
     }
 
     pub(crate) async fn add_volume(
@@ -77,11 +86,9 @@ impl Caller {
         p: AddVolumeParameters,
         client: &mut impl Client<VolumeReply>,
     ) -> Reply {
-        let (node, audience) = (&self.lifecycle.cluster()?.node, Audience::default());
-        let work = Named::new(node, &p.name).before(&audience).add(&p);
-        let work = attended(client, &audience, work);
-        self.change_volume("AddVolume", &subject(&p.name, p.dry_run), work)
-            .await
+        let audit = ("AddVolume", &*subject(&p.name, p.dry_run));
+        let work = async |v: Named<'_>| v.add(&p).await;
+        self.change_attended(audit, &p.name, client, work).await
     }
 
     pub(crate) async fn move_volume(&self, p: MoveVolumeParameters) -> Reply {
@@ -102,14 +109,13 @@ impl Caller {
         p: RemoveVolumeParameters,
         client: &mut impl Client<VolumeReply>,
     ) -> Reply {
-        let (node, audience) = (&self.lifecycle.cluster()?.node, Audience::default());
         let action = if p.delete_data == Some(true) {
             "DeleteVolume"
         } else {
             "RemoveVolume"
         };
-        let work = Named::new(node, &p.name).before(&audience).remove(&p);
-        self.change_volume(action, &p.name, attended(client, &audience, work))
+        let work = async |v: Named<'_>| v.remove(&p).await;
+        self.change_attended((action, &p.name), &p.name, client, work)
             .await
     }
 
@@ -137,11 +143,8 @@ impl Caller {
         p: CheckVolumeParameters,
         client: &mut impl Client<VolumeReply>,
     ) -> Reply {
-        let (node, audience) = (&self.lifecycle.cluster()?.node, Audience::default());
-        let work = Named::new(node, &p.name)
-            .before(&audience)
-            .fsck(p.repair == Some(true));
-        self.change_volume("FsckVolume", &p.name, attended(client, &audience, work))
+        let work = async |v: Named<'_>| v.fsck(p.repair == Some(true)).await;
+        self.change_attended(("FsckVolume", &p.name), &p.name, client, work)
             .await
     }
 
@@ -150,11 +153,8 @@ impl Caller {
         p: CheckVolumeParameters,
         client: &mut impl Client<VolumeReply>,
     ) -> Reply {
-        let (node, audience) = (&self.lifecycle.cluster()?.node, Audience::default());
-        let work = Named::new(node, &p.name)
-            .before(&audience)
-            .verify(p.repair == Some(true));
-        self.change_volume("VerifyVolume", &p.name, attended(client, &audience, work))
+        let work = async |v: Named<'_>| v.verify(p.repair == Some(true)).await;
+        self.change_attended(("VerifyVolume", &p.name), &p.name, client, work)
             .await
     }
 
