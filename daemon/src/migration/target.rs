@@ -59,7 +59,7 @@ pub struct IncomingMigrations {
     unplaced: limits::Unplaced,
     /// The mounts for restarts into units, by their tokens.
     lent: Mutex<std::collections::BTreeMap<u64, GuestMounts>>,
-    reservations: Reservations,
+    pub(crate) reservations: Reservations,
     policy: RwLock<Policy>,
     cordoned: AtomicBool,
     fenced: AtomicBool,

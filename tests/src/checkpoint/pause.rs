@@ -24,7 +24,7 @@ pub(super) fn tests() -> Vec<Test> {
         of("stack", "full_memory 96 stopped 166M stack"),
         of("ended", "ended_meanwhile"),
         of("latecomer", "room_for_latecomer"),
-        of("reserved", "room_for_one"),
+        Test::new("pause-reserved", reserved),
         of("recent", "recent_first"),
         of("again", "parked_again"),
         of("damaged", "damaged_page"),
@@ -51,6 +51,14 @@ fn daemon(cluster: &Cluster) -> Result<()> {
     sh(cluster, "kill -USR1 $(pid one)")?;
     cluster.start_daemon(N1)?;
     sh(cluster, "soon has_said one checked; end_all")
+}
+
+/// The room for the pages that a program lacks goes to no other one, not even under a new `ssid`.
+fn reserved(cluster: &Cluster) -> Result<()> {
+    sh(cluster, "room_for_one")?;
+    cluster.kill_daemon(N1)?;
+    cluster.start_daemon(N1)?;
+    sh(cluster, "room_for_two; end_all")
 }
 
 /// The machine founds a cluster while a program lacks pages.

@@ -144,6 +144,10 @@ room_for_one() {
     limit_disk $((2 << 20))
     ssictl resume "$(pid one)"
     refused 'no room' ssictl resume "$(pid two)"
+}
+
+room_for_two() {
+    refused 'no room' ssictl resume "$(pid two)"
     umount /run/hog
     limit_disk max
     ssictl resume "$(pid two)"

@@ -86,7 +86,7 @@ impl Queue {
 pub(in crate::checkpoint) struct Mark {
     id: String,
     tokens: Vec<u64>,
-    _reserved: Option<Unread>,
+    unread: Option<Unread>,
 }
 
 impl Mark {
@@ -95,7 +95,7 @@ impl Mark {
         let this = (image.frames.bytes >= LEAST_BYTES).then(|| Self {
             id: image.claim.id.clone(),
             tokens: [members, &[image.detail.request.token]].concat(),
-            _reserved: Some(Unread::new(image.detail.request.pid)),
+            unread: Some(Unread::new(image.detail.request.pid)),
         })?;
         fs::create_dir_all(FILLING).ok()?;
         fs::write(this.path(), this.tokens.as_bytes()).ok()?;
@@ -133,14 +133,12 @@ impl Images {
         for id in filling() {
             if let Ok(bytes) = fs::read(Path::new(FILLING).join(&id)) {
                 let tokens = list(&bytes).collect();
-                self.spawn_fill(
-                    Mark {
-                        id,
-                        tokens,
-                        _reserved: None,
-                    },
-                    None,
-                );
+                let mark = Mark {
+                    unread: self.store.head(&id).map(|head| Unread::new(head.pid)),
+                    id,
+                    tokens,
+                };
+                self.spawn_fill(mark, None);
             }
         }
     }
@@ -203,6 +201,10 @@ impl Images {
         let image = head.and_then(|head| Opened::new(&self.store, &mark.id, &head, |_, _| {}));
         if image.as_ref().is_err_and(|e| e.0.declined_as().is_none()) {
             return image.map(|_| None);
+        }
+        if let (Ok(image), Some(unread)) = (&image, &mark.unread) {
+            let claim = unread.claim(image.frames.bytes);
+            wait(self.here.incoming.reservations.keep(claim));
         }
         let (tape, theirs, buffers) = new_tape()?;
         wait(self.here.module.play(None, &mark.tokens, false, theirs))

@@ -63,6 +63,15 @@ impl Unread {
         unread().push(pid);
         Self(pid)
     }
+
+    /// The claim of this tree, whose image has so much memory.
+    pub fn claim(&self, private_bytes: u64) -> Claim {
+        let needs = Needs {
+            private_bytes,
+            ..Needs::default()
+        };
+        Claim::new(self.0, None, &needs, 0)
+    }
 }
 
 impl Drop for Unread {
@@ -295,6 +304,14 @@ impl Reservations {
                 judged => return judged.inspect(|_| claims.push(claim.clone())),
             }
             sleep(PAUSE).await;
+        }
+    }
+
+    /// Reserves room for a tree that runs already, unless it has some: a new daemon knows no claims of the last one.
+    pub async fn keep(&self, claim: Claim) {
+        let mut claims = self.claims.lock().await;
+        if claims.iter().all(|earlier| earlier.pid != claim.pid) {
+            claims.push(claim);
         }
     }
 
