@@ -12,9 +12,9 @@ pub fn numbered(rules: &[Rule]) -> impl Iterator<Item = (u16, &Rule)> {
 
 /// The end of the section that has the port, and the backends for requests that reach no Service.
 pub fn choices(world: &World, rules: &[Rule]) -> String {
-    // A server may resolve "..", and so show a path that no rule has.
+    // A server may resolve "..", and so show a path that no rule has. After a bad escape, `url_dec` matches nothing.
     let mut text = String::from(
-        "    http-request deny deny_status 400 if { path,url_dec,concat(/) -m sub /../ }
+        "    http-request deny deny_status 400 if !{ path,url_dec -m found } || { path,url_dec,concat(/) -m sub /../ }
     http-request del-header x-forwarded-for
     http-request del-header forwarded
     http-request set-header x-forwarded-proto http
@@ -43,4 +43,9 @@ backend unknown
     http-request deny deny_status 404
 backend absent
     mode http\n"
+}
+
+#[test]
+fn a_path_that_cannot_be_decoded_is_denied() {
+    assert!(choices(&World::default(), &[]).contains("400 if !{ path,url_dec -m found } ||"));
 }

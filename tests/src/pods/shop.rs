@@ -44,6 +44,7 @@ pub(super) fn ingress(cluster: &Cluster) -> Result<()> {
         a.example /b/a?q 200 a
         a.example /b/a/ 200 b
         a.example /b/%2e%2e/c 400
+        a.example /b/%zz/../../c 400
         a.example /x 503
         a.example /y 503
         c.example /c 200 b"
