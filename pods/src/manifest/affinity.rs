@@ -86,12 +86,6 @@ pub fn spreads(spec: &PodSpec) -> impl Iterator<Item = &TopologySpreadConstraint
 
 /// An empty selector would mean all pods, and one that is left out none. They cannot be told apart here.
 pub(super) fn check(spec: &PodSpec) -> Checked {
-    let mut terms = sought(spec).iter().chain(shunned(spec));
-    demand(
-        terms.all(|one| one.label_selector.is_some() && !one.topology_key.is_empty()),
-        "spec.affinity",
-        "each required term needs a topologyKey and a labelSelector",
-    )?;
     demand(
         spreads(spec).all(|one| {
             one.label_selector.is_some() && !one.topology_key.is_empty() && one.max_skew > 0

@@ -23,9 +23,9 @@ static RULES: LazyLock<BTreeMap<&str, BTreeMap<&str, &str>>> = LazyLock::new(|| 
         if field.is_none() {
             name = line;
         }
-        all.entry(name)
-            .or_default()
-            .extend(field.map(|line| line.split_at(line.find([':', ' ']).unwrap_or(line.len()))));
+        all.entry(name).or_default().extend(
+            field.map(|line| line.split_at(line.find(['+', ':', ' ']).unwrap_or(line.len()))),
+        );
     }
     all
 });
@@ -83,13 +83,23 @@ impl Walk {
     /// Values of a wrong type are left to the types of Kubernetes.
     fn object(&mut self, name: &str, path: &str, value: &mut Value) {
         let Value::Object(fields) = value else { return };
+        let before = self.faults.len();
         fields.retain(|field, value| {
-            self.faults.len() <= MAX_FAULTS
-                && self.field(name, path, field, value).unwrap_or_else(|text| {
+            self.faults.len() > MAX_FAULTS
+                || self.field(name, path, field, value).unwrap_or_else(|text| {
                     self.faults.push(Fault::at(format!("{path}{field}"), text));
                     false
                 })
         });
+        let missing = RULES[name]
+            .iter()
+            .find(|(field, rule)| rule.starts_with('+') && !fields.contains_key(**field));
+        if let Some((field, _)) =
+            missing.filter(|_| self.faults.len() == before && before <= MAX_FAULTS)
+        {
+            self.faults
+                .push(Fault::at(format!("{path}{field}"), "is missing or empty"));
+        }
     }
 
     /// Returns whether it is kept.
@@ -108,15 +118,18 @@ impl Walk {
             let hint = near
                 .map(|near| format!("; did you mean {near}?"))
                 .unwrap_or_default();
+            // There, `{}` chooses a kind of source, or all namespaces.
+            let is_choice = ["Volume", "PodTerm"].contains(&name) && value.is_object();
             return match self.is_of_kubernetes(path, field) {
-                true if is_empty(value) => Ok(false),
+                true if is_empty(value) && !is_choice => Ok(false),
                 true => Err(format!("this field is not supported{hint}")),
                 false => Err(format!("unknown field{hint}")),
             };
         };
+        let rule = rule.trim_start_matches('+');
         let (rule, warning) = rule
             .split_once(" ~ ")
-            .map_or((*rule, None), |(rule, warning)| (rule, Some(warning)));
+            .map_or((rule, None), |(rule, warning)| (rule, Some(warning)));
         let is_kept = self.follow(rule, name, &format!("{path}{field}"), value)?;
         if let Some(warning) = warning.filter(|_| is_kept) {
             self.hints.push(Fault::at(
@@ -143,8 +156,8 @@ impl Walk {
             }
             (Some((":", inner)), one) => {
                 self.object(inner, &format!("{path}."), one);
-                // Without its defaults, a probe that says nothing else would vanish, and a claim would become an `emptyDir`.
-                if inner == "Probe" || inner == "ClaimVolume" {
+                // Without its defaults, a probe that says nothing else would vanish, and a variable without a source would be empty.
+                if inner == "Probe" || inner == "Source" {
                     return Ok(!one.is_null());
                 }
             }
@@ -199,6 +212,7 @@ mod tests {
         for (field, rule) in &RULES[name] {
             assert!(walk.is_of_kubernetes(path, field), "{path}{field}");
             if let Some(inner) = rule
+                .trim_start_matches('+')
                 .strip_prefix(": ")
                 .filter(|inner| *inner != "Quantities")
             {

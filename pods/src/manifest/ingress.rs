@@ -73,7 +73,6 @@ impl Rule {
             said.path.as_deref().unwrap_or("/"),
             said.path_type == "Exact",
         );
-        demand(!said.path_type.is_empty(), "pathType", "is missing")?;
         if said.path_type == "ImplementationSpecific" {
             path = path
                 .strip_suffix('*')

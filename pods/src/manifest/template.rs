@@ -247,14 +247,7 @@ fn check_variable(variable: &EnvVar) -> Checked {
         how_many(sources) == 1,
         "valueFrom",
         "a variable has one value or one source",
-    )?;
-    Reference::of_variable(variable).map_or(Ok(()), |(to, key)| {
-        demand(
-            !key.is_empty() && !to.name.is_empty(),
-            "valueFrom",
-            "needs a name and a key",
-        )
-    })
+    )
 }
 
 fn check_container(
@@ -403,7 +396,6 @@ fn check_volume(volume: &Volume) -> Checked {
     let check_mode =
         |mode, path| demand((0..=0o777).contains(&mode), path, "must be from 0 to 0777");
     let check = || {
-        demand(!to.name.is_empty(), "", "needs a name")?;
         check_mode(mode, "defaultMode")?;
         each("items", items, |item| {
             names::relative(&item.path, "path").and(check_mode(item.mode.unwrap_or(0), "mode"))

@@ -305,3 +305,46 @@ fn changed_manifests_do_no_harm() {
         fuzz(words.concat().as_bytes());
     }
 }
+
+#[test]
+fn what_would_mean_something_else_is_refused() {
+    let pod = |more: &str| {
+        WEB.replace(
+            "      nodeSelector",
+            &format!("      {more}\n      nodeSelector"),
+        )
+    };
+    let volume = |source| pod(&format!("volumes: [{{name: a, {source}}}]"));
+    let from = |source| {
+        pod(&format!(
+            "initContainers: [{{name: a, image: a, env: [{{name: A, valueFrom: {{{source}}}}}]}}]"
+        ))
+    };
+    let required = |of, terms| {
+        pod(&format!(
+            "affinity: {{{of}Affinity: {{requiredDuringSchedulingIgnoredDuringExecution: {terms}}}}}"
+        ))
+    };
+    for (text, cause) in [
+        (volume("hostPath: {path: ''}"), "path: is missing"),
+        (volume("secret: {secretName: null}"), "secretName: is"),
+        (volume("nfs: {}"), "nfs: this field is not"),
+        (from("secretKeyRef: {name: ''}"), "key: is missing"),
+        (from("resourceFieldRef: {}"), "one source"),
+        (required("node", "{nodeSelectorTerms: []}"), "Terms: is"),
+        (
+            required(
+                "node",
+                "{nodeSelectorTerms: [{matchExpressions: [{key: a}]}]}",
+            ),
+            "operator: is missing",
+        ),
+        (
+            required("pod", "[{namespaceSelector: {}}]"),
+            "namespaceSelector: this",
+        ),
+    ] {
+        let said = refusal(&text);
+        assert!(said.contains(cause), "{cause}: {said}");
+    }
+}
