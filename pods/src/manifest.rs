@@ -244,6 +244,7 @@ fn check(
         ));
         return Ok(None);
     }
+    hints.extend(fields::special_value(said, body).map_err(|f| vec![f])?);
     let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.to_string() == said) else {
         hints.push(fields::other_kind(said).map_err(|f| vec![f])?);
         return Ok(None);
@@ -308,6 +309,9 @@ fn check_values(kind: Kind, body: &mut Value) -> Checked<String> {
             &[]
         },
     )?;
+    if matches!(kind, Kind::Service | Kind::Namespace) {
+        fields::annotations(&metadata)?;
+    }
     match kind {
         Kind::Namespace => demand(
             body["metadata"]["labels"][ENFORCE]

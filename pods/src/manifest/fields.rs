@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use super::{Fault, Kind};
+use super::{Checked, Fault, Kind};
 
 /// So many faults of one object are named.
 const MAX_FAULTS: usize = 10;
@@ -54,6 +55,36 @@ pub fn other_kind(name: &str) -> Result<Fault, Fault> {
             Kind::ALL.map(|kind| kind.to_string()).join(", ")
         ))),
     }
+}
+
+/// Follows the list `Values`. Returns the warning.
+pub fn special_value(kind: &str, body: &Value) -> Checked<Option<Fault>> {
+    let found = RULES["Values"].iter().find_map(|(name, rule)| {
+        let (path, value) = name.strip_prefix(kind)?.split_once('=')?;
+        let said = body.pointer(path)?.to_string();
+        (said == value).then(|| (path[1..].replace('/', "."), value, rule.split_at(3)))
+    });
+    match found {
+        Some((path, value, (" ! ", hint))) => {
+            Err(Fault::at(path, format!("{value} is not supported: {hint}")))
+        }
+        _ => Ok(found.map(|(path, _, (_, text))| Fault::at(path, format!("is ignored: {text}")))),
+    }
+}
+
+/// Follows the list `Annotations`.
+pub fn annotations(metadata: &ObjectMeta) -> Checked {
+    for (name, value) in metadata.annotations.iter().flatten() {
+        for (_, rule) in RULES["Annotations"]
+            .iter()
+            .filter(|one| name.contains(one.0))
+        {
+            Walk::new(Kind::Service)
+                .follow(rule, "", "", &mut value.as_str().into())
+                .map_err(|text| Fault::at(format!("metadata.annotations.{name}"), text))?;
+        }
+    }
+    Ok(())
 }
 
 impl Walk {

@@ -128,6 +128,13 @@ pub fn rules(id: &str, body: &Value) -> Checked<Vec<Rule>> {
         )?;
     }
     let spec = said.spec.unwrap_or_default();
+    let old = body["metadata"]["annotations"]["kubernetes.io/ingress.class"].as_str();
+    let mut classes = old.into_iter().chain(spec.ingress_class_name.as_deref());
+    demand(
+        !classes.any(|class| class.contains("internal")),
+        "spec.ingressClassName",
+        "an internal class is not supported: all Ingresses have one address",
+    )?;
     each("spec.rules", &spec.rules, |rule| {
         let host = rule.host.as_deref().unwrap_or_default();
         if !host.is_empty() {

@@ -164,14 +164,6 @@ impl Service {
             Some("NodePort") => Type::NodePort,
             _ => Type::ClusterIP,
         };
-        if let Some(name) = annotations.keys().find(|name| {
-            name.ends_with("/loadBalancerIPs") || name.ends_with("/load-balancer-source-ranges")
-        }) {
-            return Err(Fault::at(
-                format!("metadata.annotations.{name}"),
-                "is not supported; spec.loadBalancerIP chooses an address",
-            ));
-        }
         let is_headless = spec.cluster_ip.is_some();
         demand(
             !is_headless || kind == Type::ClusterIP,

@@ -413,6 +413,7 @@ fn check_volume(volume: &Volume) -> Checked {
 pub(super) fn settle(template: &mut Template) -> Checked {
     let (spec, mut volumes, mut containers) = (&template.spec, BTreeSet::new(), BTreeSet::new());
     names::metadata(&template.metadata, &[])?;
+    fields::annotations(&template.metadata)?;
     names::domain(template.account(), "spec.serviceAccountName")?;
     super::affinity::check(spec)?;
     names::labels(spec.node_selector.as_ref(), "spec.nodeSelector")?;

@@ -32,6 +32,9 @@ fn a_hint_gets_a_warning_and_a_protection_is_refused() {
     assert!(
         found.warnings[0].starts_with("f: line 27: spec.template.spec.tolerations: is ignored")
     );
+    assert!(found.warnings[1].contains("minReplicas"));
+    let token = Found::of(b"{kind: Secret, type: kubernetes.io/service-account-token}");
+    assert!(token.warnings[0].contains("no token"));
     assert!(refusal("kind: NetworkPolicy").contains("is not supported"));
     assert_eq!(refusal("resources: [a.yaml]"), "");
     assert!(refusal("{resources: [a.yaml], namespace: a}").contains("kustomize build"));
@@ -325,7 +328,17 @@ fn what_would_mean_something_else_is_refused() {
             "affinity: {{{of}Affinity: {{requiredDuringSchedulingIgnoredDuringExecution: {terms}}}}}"
         ))
     };
+    let noted = |after: &str, blanks: usize, note| {
+        WEB.replace(
+            after,
+            &format!("{after}\n{:blanks$}annotations: {{{note}}}", ""),
+        )
+    };
     for (text, cause) in [
+        (
+            noted("-service", 2, "a.io/load-balancer-type: Internal"),
+            "only External",
+        ),
         (volume("hostPath: {path: ''}"), "path: is missing"),
         (volume("secret: {secretName: null}"), "secretName: is"),
         (volume("nfs: {}"), "nfs: this field is not"),
@@ -342,6 +355,33 @@ fn what_would_mean_something_else_is_refused() {
         (
             required("pod", "[{namespaceSelector: {}}]"),
             "namespaceSelector: this",
+        ),
+        (
+            noted(
+                "    metadata:",
+                6,
+                "container.apparmor.security.beta.kubernetes.io/a: localhost/a",
+            ),
+            "only runtime/default",
+        ),
+        (
+            SHOP.replace(
+                "{name: shop}",
+                "{name: shop, annotations: {scheduler.alpha.kubernetes.io/node-selector: a=b}}",
+            ),
+            "a nodeSelector",
+        ),
+        (
+            SHOP.replace("  rules:", "  ingressClassName: a-internal\n  rules:"),
+            "an internal class",
+        ),
+        (
+            SHOP.replace("  accessModes", "  storageClassName: ''\n  accessModes"),
+            "a PersistentVolume that",
+        ),
+        (
+            "{kind: PodDisruptionBudget, spec: {maxUnavailable: 0}}".into(),
+            "all the same",
         ),
     ] {
         let said = refusal(&text);
