@@ -214,17 +214,26 @@ fn put_into(namespace: Option<&str>, kind: Kind, body: &mut Value) -> Checked {
     Ok(())
 }
 
-/// A Kustomization that only lists files beside it changes none of them.
-fn is_mere_list(body: &Value) -> bool {
-    let is_near = |file: &Value| {
-        file.as_str()
-            .is_some_and(|name| name.contains(".y") && !name.trim_start_matches("./").contains('/'))
+/// The files of a Kustomization that only lists some beside it, and so changes none of them.
+pub fn listed_files(bytes: &[u8]) -> Option<Vec<String>> {
+    let [Document { body, .. }] = &yaml::documents(bytes).ok()?[..] else {
+        return None;
     };
-    let mut fields = body.as_object().into_iter().flatten();
-    body["resources"]
-        .as_array()
-        .is_some_and(|all| all.iter().all(is_near))
-        && fields.all(|one| ["apiVersion", "kind", "resources"].contains(&one.0.as_str()))
+    let all: Vec<String> = typed(&body["resources"]).ok()?;
+    let is_near =
+        |name: &String| name.contains(".y") && !name.trim_start_matches("./").contains('/');
+    let is_idle = |(field, value): (&String, &Value)| match field.as_str() {
+        "kind" => value == "Kustomization",
+        "apiVersion" | "resources" => true,
+        _ => fields::is_empty(value),
+    };
+    (all.iter().all(is_near) && body.as_object()?.iter().all(is_idle)).then_some(all)
+}
+
+/// Whether a file is for another program.
+pub fn is_foreign(bytes: &[u8]) -> bool {
+    let is_bare = |one: &Document| one.body["kind"].is_null() && one.body["apiVersion"].is_null();
+    yaml::documents(bytes).is_ok_and(|all| !all.is_empty() && all.iter().all(is_bare))
 }
 
 /// Returns kind and ID, or none for a kind that is ignored.
@@ -237,13 +246,6 @@ fn check(
         .as_str()
         .or(body["resources"].is_array().then_some("Kustomization"))
         .ok_or_else(|| vec![Fault::at("kind", "is missing")])?;
-    if said == "Kustomization" && is_mere_list(body) {
-        hints.push(Fault::at(
-            "resources",
-            "is ignored: the files of -f are applied",
-        ));
-        return Ok(None);
-    }
     hints.extend(fields::special_value(said, body).map_err(|f| vec![f])?);
     let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.to_string() == said) else {
         hints.push(fields::other_kind(said).map_err(|f| vec![f])?);

@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::manifest::{Fault, Found, MAX_BYTES};
+use crate::manifest::{Fault, Found, MAX_BYTES, is_foreign, listed_files};
 use crate::state::daemon::{Exit, Fail};
 
 const MAX_MESSAGES: usize = 20;
+const KUSTOMIZATIONS: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 
 fn contents(path: &Path) -> io::Result<Vec<u8>> {
     let (from, mut bytes): (Box<dyn Read>, _) = (
@@ -29,9 +30,6 @@ fn contents(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn files_of(path: &Path) -> io::Result<Vec<PathBuf>> {
-    if !path.is_dir() {
-        return Ok(vec![path.into()]);
-    }
     let mut all = fs::read_dir(path)?
         .map(|entry| Ok(entry?.path()))
         .collect::<io::Result<Vec<_>>>()?;
@@ -44,7 +42,7 @@ fn files_of(path: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 pub fn read(paths: &[PathBuf], namespace: Option<&str>) -> Result<Found> {
-    let mut found = Found::default();
+    let (mut found, mut skipped) = (Found::default(), Vec::new());
     let unreadable = |path: &Path| {
         format!(
             "cannot read {}{}",
@@ -56,13 +54,29 @@ pub fn read(paths: &[PathBuf], namespace: Option<&str>) -> Result<Found> {
             }
         )
     };
+    let load = |file: &Path| contents(file).with_context(|| unreadable(file));
     for path in paths {
-        for file in files_of(path).with_context(|| unreadable(path))? {
-            found.read(
-                &file.to_string_lossy(),
-                &contents(&file).with_context(|| unreadable(&file))?,
-                namespace,
-            );
+        let mut own = KUSTOMIZATIONS.iter().map(|name| path.join(name));
+        let path = &own.find(|file| file.exists()).unwrap_or(path.clone());
+        let files = if path.is_dir() {
+            files_of(path).with_context(|| unreadable(path))?
+        } else {
+            let bytes = load(path)?;
+            let Some(names) = listed_files(&bytes).filter(|_| path != Path::new("-")) else {
+                found.read(&path.to_string_lossy(), &bytes, namespace);
+                continue;
+            };
+            Vec::from_iter(names.iter().map(|name| path.with_file_name(name)))
+        };
+        for file in files {
+            let (name, bytes) = (file.to_string_lossy(), load(&file)?);
+            if path.is_dir() && is_foreign(&bytes) {
+                skipped.push(format!(
+                    "{name}: is skipped: it has no kind and no apiVersion"
+                ));
+            } else {
+                found.read(&name, &bytes, namespace);
+            }
         }
     }
     let mut places = BTreeMap::new();
@@ -89,6 +103,7 @@ pub fn read(paths: &[PathBuf], namespace: Option<&str>) -> Result<Found> {
     if found.objects.is_empty() && found.warnings.is_empty() && lines.is_empty() {
         lines.push("the files have no objects".into());
     }
+    found.warnings.extend(skipped);
     if lines.len() > MAX_MESSAGES {
         let more = lines.split_off(MAX_MESSAGES).len();
         lines.push(format!("{more} more of these are not shown"));
@@ -103,4 +118,23 @@ pub fn read(paths: &[PathBuf], namespace: Option<&str>) -> Result<Found> {
         }
         .into())
     }
+}
+
+#[test]
+fn a_directory_gives_what_its_kustomization_lists() {
+    let top = std::env::temp_dir().join(format!("ssi-pods-{}", fastrand::u64(..)));
+    let with = |name: &str, text: &str| {
+        fs::create_dir_all(&top)?;
+        fs::write(top.join(name), text)?;
+        read(std::slice::from_ref(&top), None).map(|it| (it.objects.len(), it.warnings.len()))
+    };
+    assert!(with("other.yaml", "a: b").is_err());
+    assert_eq!(with("a.yaml", crate::manifest::tests::WEB).unwrap(), (2, 1));
+    assert!(with("b.yaml", "kind: Job").is_err());
+    let list = |text| with("kustomization.yaml", text).ok();
+    assert_eq!(list("resources: [a.yaml]\ncomponents:"), Some((2, 0)));
+    assert_eq!(list("resources: [a.yaml, absent.yaml]"), None);
+    assert_eq!(list("resources: [a.yaml, kustomization.yaml]"), None);
+    assert_eq!(list("namePrefix: a"), None);
+    fs::remove_dir_all(&top).unwrap();
 }
