@@ -279,7 +279,7 @@ fn check(
     data::unwrap_lines(kind, body);
     check_values(kind, body)
         .map(|id| Some((kind, id)))
-        .map_err(|f| vec![f])
+        .map_err(|f| vec![Fault::at(f.path, f.text + fields::UNCHECKED)])
 }
 
 fn check_values(kind: Kind, body: &mut Value) -> Checked<String> {

@@ -12,6 +12,7 @@ use super::{Checked, Fault, Kind};
 
 /// So many faults of one object are named.
 const MAX_FAULTS: usize = 10;
+pub const UNCHECKED: &str = "; the rest of this object is not checked";
 
 /// For each type and field, the rest of its line.
 static RULES: LazyLock<BTreeMap<&str, BTreeMap<&str, &str>>> = LazyLock::new(|| {
@@ -226,7 +227,7 @@ pub fn filter(kind: Kind, body: &mut Value) -> Result<Vec<Fault>, Vec<Fault>> {
     let mut walk = Walk::new(kind);
     walk.object(&kind.to_string(), "", body);
     if let Some(last) = walk.faults.get_mut(MAX_FAULTS) {
-        last.text += "; the rest of this object is not checked";
+        last.text += UNCHECKED;
     }
     if walk.faults.is_empty() {
         Ok(walk.hints)

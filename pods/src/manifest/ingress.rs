@@ -78,6 +78,7 @@ impl Rule {
                 .strip_suffix('*')
                 .filter(|rest| rest.ends_with('/'))
                 .unwrap_or(path);
+            demand(!path.contains('+'), "path", "patterns are not supported")?;
         }
         // These mean nothing in the configuration of haproxy.
         let is_plain = path

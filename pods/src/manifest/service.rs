@@ -95,7 +95,9 @@ impl Port {
         )?;
         let is_http = match (said.app_protocol.as_deref(), said.name.as_deref()) {
             (Some(protocol), _) => protocol.eq_ignore_ascii_case("http"),
-            (_, Some(name)) => name == "web" || name.split('-').next() == Some("http"),
+            (_, Some(name)) => {
+                number != 443 && (name == "web" || name.split('-').next() == Some("http"))
+            }
             _ => number == 80,
         };
         Ok(Self {
@@ -192,7 +194,11 @@ impl Service {
             ports.push(new);
             Ok(())
         })?;
-        demand(!ports.is_empty(), "spec.ports", "is missing")?;
+        demand(
+            !ports.is_empty(),
+            "spec.ports",
+            "is missing: even a headless Service leads only to the ports that it lists",
+        )?;
         names::labels(spec.selector.as_ref(), "spec.selector")?;
         demand(
             spec.load_balancer_ip.is_none() || kind == Type::LoadBalancer,
@@ -229,6 +235,15 @@ pub(super) fn settle(body: &mut Value) -> Checked {
     let service = Service::of(body)?;
     body["spec"]["type"] = format!("{:?}", service.kind).into();
     for (at, port) in service.ports.iter().enumerate() {
+        let is_apart = |old: &Port| {
+            old.target == port.target
+                || service.inner_port(old.number) != service.inner_port(port.number)
+        };
+        demand(
+            service.ports[..at].iter().all(is_apart),
+            format!("spec.ports[{at}]"),
+            "would share a port of this headless Service with another: give each targetPort as a number",
+        )?;
         body["spec"]["ports"][at]["targetPort"] = json!(port.target);
     }
     Ok(())

@@ -383,8 +383,33 @@ fn what_would_mean_something_else_is_refused() {
             "{kind: PodDisruptionBudget, spec: {maxUnavailable: 0}}".into(),
             "all the same",
         ),
+        (
+            SHOP.replace(
+                "orders, pathType: Prefix",
+                ".+, pathType: ImplementationSpecific",
+            ),
+            "patterns",
+        ),
+        (
+            SHOP.replace(
+                "[{port: 5432}]",
+                "[{port: 1, targetPort: 2}, {port: 2, targetPort: a}]\n  clusterIP: None",
+            ),
+            "would share",
+        ),
+        (
+            SHOP.replace("ports: [{port: 5432}]", "clusterIP: None"),
+            "even a headless",
+        ),
+        (volume("hostPath: {path: a}"), "the rest of this object"),
     ] {
         let said = refusal(&text);
         assert!(said.contains(cause), "{cause}: {said}");
     }
+}
+
+#[test]
+fn port_443_is_not_guessed_to_have_http() {
+    let text = WEB.replace("- port: 80", "- name: web\n    port: 443");
+    assert!(!service::Service::of(&bodies(text)[1]).unwrap().ports[0].is_http);
 }
