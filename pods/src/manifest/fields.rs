@@ -198,9 +198,11 @@ impl Walk {
             }
             (Some((sign, choices)), one) if !is_empty(one) => {
                 let text = one.as_str().map_or_else(|| one.to_string(), str::to_owned);
-                let found = choices
-                    .split(" | ")
-                    .position(|choice| choice == text || choice == "*");
+                let found = choices.split(" | ").position(|choice| {
+                    choice
+                        .strip_suffix('*')
+                        .map_or(choice == text, |start| text.starts_with(start))
+                });
                 let found = found.ok_or_else(|| {
                     format!(
                         "{text:.80} is not supported, only {}",

@@ -203,7 +203,7 @@ pub fn port(container: &Container, said: &IntOrString) -> Option<u16> {
                 .ports
                 .iter()
                 .flatten()
-                .find(|port| port.name.as_ref() == Some(name))?
+                .find(|port| port.name.as_ref() == Some(name) && port.protocol.is_none())?
                 .container_port
         }
     };

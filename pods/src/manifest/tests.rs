@@ -413,3 +413,23 @@ fn port_443_is_not_guessed_to_have_http() {
     let text = WEB.replace("- port: 80", "- name: web\n    port: 443");
     assert!(!service::Service::of(&bodies(text)[1]).unwrap().ports[0].is_http);
 }
+
+#[test]
+fn what_changes_nothing_here_is_accepted() {
+    bodies(WEB.replace("  type", "  ipFamilyPolicy: PreferDualStack\n  type"));
+    let udp = |text: &str| {
+        text.replace(
+            "containerPort: 8080}",
+            "containerPort: 8080, protocol: UDP}",
+        )
+    };
+    bodies(udp(&RICH.replace("unready, port: web", "unready, port: 1")));
+    assert!(refusal(&udp(RICH)).contains("httpGet.port"));
+    bodies(
+        SHOP.replace(
+            "{name: data, namespace",
+            "{name: data, finalizers: [kubernetes.io/pvc-protection], namespace",
+        )
+        .replace("  accessModes", "  volumeName: pvc-1\n  accessModes"),
+    );
+}
