@@ -29,7 +29,18 @@ fn open_top(daemon: &Daemon) -> Result<PathBuf> {
         "{} is not mounted: see `ssictl volume ls`",
         volume.display()
     );
-    let top = make_dir(top(&volume))?;
+    make_top(&volume)
+}
+
+fn make_top(volume: &Path) -> Result<PathBuf> {
+    let around = volume.metadata()?;
+    // Otherwise a user could put a link in the place of the top, after it is checked.
+    ensure!(
+        around.uid() == 0 && (around.mode() & 0o022 == 0 || around.mode() & 0o1000 != 0),
+        "{} must belong to root, and have the mode 0755 or 1777",
+        volume.display()
+    );
+    let top = make_dir(top(volume))?;
     let about = fs::symlink_metadata(&top)?;
     ensure!(
         about.is_dir() && about.uid() == 0 && about.mode() & 0o077 == 0,
@@ -64,4 +75,13 @@ pub fn bind(daemon: &Daemon, order: &mut Order) -> Result<()> {
         });
     }
     Ok(())
+}
+
+#[test]
+fn no_user_can_replace_the_top() {
+    let volume =
+        make_dir(std::env::temp_dir().join(format!("ssi-pods-{}", fastrand::u64(..)))).unwrap();
+    fs::set_permissions(&volume, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
+    assert!(make_top(&volume).is_err_and(|e| e.to_string().contains("1777")));
+    fs::remove_dir(volume).unwrap();
 }

@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io::Read;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, chown, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Volume;
+use rustix::fs::{Mode, OFlags, mkdirat, openat};
+use rustix::io::Errno;
 
 use super::order::Order;
 use super::{Place, scratch};
@@ -52,17 +54,20 @@ fn give(path: &Path, mode: u32, group: Option<u32>) -> Result<()> {
     Ok(fs::set_permissions(path, Permissions::from_mode(mode))?)
 }
 
-/// A container may have left links in the volume, so none is followed.
+/// A container may leave links in the volume, even meanwhile, so none is followed.
 fn make_below(top: &Path, below: &str) -> Result<()> {
-    let (about, mut path) = (top.metadata()?, top.to_owned());
+    let (about, mut parent) = (top.metadata()?, File::open(top)?);
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     for part in Path::new(below) {
-        path.push(part);
-        match path.symlink_metadata() {
-            Ok(found) if found.is_dir() => {}
-            Ok(_) => break,
-            Err(_) => fs::create_dir(&path)
-                .map_err(anyhow::Error::from)
-                .and_then(|()| give(&path, about.mode(), Some(about.gid())))?,
+        let made = mkdirat(&parent, part, Mode::RWXU);
+        parent = match (openat(&parent, part, flags, Mode::empty()), made) {
+            (Ok(directory), _) => directory.into(),
+            (_, Err(Errno::EXIST)) => break,
+            (Err(e), _) => return Err(made.err().unwrap_or(e).into()),
+        };
+        if made.is_ok() {
+            fchown(&parent, None, Some(about.gid()))?;
+            parent.set_permissions(about.permissions())?;
         }
     }
     Ok(())
@@ -227,4 +232,26 @@ pub fn refresh(place: Place, order: &Order, ip: Ipv4Addr) -> Result<()> {
     Vec::from_iter(all.map(|volume| write_data(place, order, volume)))
         .into_iter()
         .collect()
+}
+
+#[test]
+fn no_link_is_followed_while_a_container_swaps_it_in() {
+    let top =
+        make_dir(std::env::temp_dir().join(format!("ssi-pods-{}", fastrand::u64(..)))).unwrap();
+    let [volume, other] = ["volume", "other"].map(|name| make_dir(top.join(name)).unwrap());
+    give(&volume, 0o777, None).unwrap();
+    let (a, b) = (volume.join("a"), volume.join("b"));
+    make_below(&volume, "a/c").unwrap();
+    assert_eq!(a.join("c").metadata().unwrap().mode() & 0o777, 0o777);
+    std::os::unix::fs::symlink(&other, &b).unwrap();
+    let (here, exchange) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
+    std::thread::scope(|scope| {
+        let maker =
+            scope.spawn(|| (0..3000).for_each(|at| drop(make_below(&volume, &format!("a/{at}")))));
+        while !maker.is_finished() {
+            rustix::fs::renameat_with(here, &a, here, &b, exchange).unwrap();
+        }
+    });
+    assert_eq!(names_in(&other).count(), 0);
+    fs::remove_dir_all(top).unwrap();
 }
