@@ -85,6 +85,8 @@ fn text(world: &World, pods: &BTreeMap<String, Status>, unserved: &Ports) -> Str
             .filter_map(|node| world.address_of(*node))
             .map(|address| format!("{address}, ")),
     );
+    // A server of NFS believes a low port of a node, and podman would masquerade a pod as that.
+    strays += &format!("iifname {BRIDGE} tcp sport < 1024 tcp flags & (syn | ack) == syn drop\n");
     format!(
         "add {TABLE}
         flush {TABLE}
@@ -192,4 +194,9 @@ pub fn clear() {
         SOON,
         &["ip", "route", "delete", "local", CLUSTER_IPS, "dev", "lo"],
     ));
+}
+
+#[test]
+fn no_pod_connects_from_a_low_port() {
+    assert!(text(&World::default(), &BTreeMap::new(), &Ports::new()).contains("sport < 1024"));
 }
