@@ -8,7 +8,8 @@ use std::net::Ipv4Addr;
 use anyhow::{Context, Result};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{
-    Container, EnvVar, HostPathVolumeSource, PodSpec, ResourceRequirements, Volume, VolumeMount,
+    Container, EnvVar, HostPathVolumeSource, PodSpec, ResourceRequirements, Sysctl, Volume,
+    VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::{Value, json};
@@ -211,6 +212,11 @@ pub fn for_podman(place: Place, order: &Order, ip: Ipv4Addr) -> Result<Value> {
         .supplemental_groups
         .get_or_insert_default()
         .extend(security.fs_group);
+    // As with containerd, for which images are made.
+    security.sysctls = Some(vec![Sysctl {
+        name: "net.ipv4.ip_unprivileged_port_start".into(),
+        value: "0".into(),
+    }]);
     let spec = PodSpec {
         containers: containers(&said.containers)?,
         init_containers: said.init_containers.as_ref().map(containers).transpose()?,
@@ -284,4 +290,10 @@ fn variables_are_expanded_as_in_kubernetes() {
         "$(A)1 $(A) $$(A)1 $(B) $A $(A $"
     );
     assert_eq!(expand("$(LONG)$(LONG)", &known), None);
+}
+
+#[test]
+fn any_user_may_listen_on_port_80() {
+    let pod = for_podman(Place("a"), &Order::default(), Ipv4Addr::LOCALHOST).unwrap();
+    assert_eq!(pod["spec"]["securityContext"]["sysctls"][0]["value"], "0");
 }
