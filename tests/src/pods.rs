@@ -217,6 +217,7 @@ fn fields(cluster: &Cluster) -> Result<()> {
         has "$(inside wget -qO- http://rich:81)" 'dark blue'
         from() { nsenter -t $pid -n python3 -ISc "import socket; socket.create_connection(('10.77.0.1', 30081), 10, ('', $1))"; }
         is $(nsenter -t $pid -n cat /proc/sys/net/ipv4/ip_unprivileged_port_start) 0
+        lacks local ip route show table local to match 169.254.198.3
         from 1700; refused 'timed out' from 700
         is "$(ssictl drain n2 --dry-run 2>&1 | grep -o 'user 1234\|pod/rich.* stays' | cut -c -8)" pod/rich"#].concat())?;
     sh(

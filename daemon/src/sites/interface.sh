@@ -8,6 +8,8 @@ exec 2>&1
 name=$1 address=$2 port=$3 forwards=$4
 # The ranges of daemon/state/src/reach.rs.
 all=169.254.196.0/22 untrusted=169.254.196.0/23 joiners=169.254.196.0/24
+# The cluster IPs of Services, which pods reach through their bridge.
+services=169.254.198.32-169.254.198.239
 PATH=/usr/sbin:/usr/bin
 hash wg nft 2>/dev/null || { echo "run \`apt install wireguard-tools nftables\`" && exit; }
 
@@ -18,7 +20,7 @@ table inet $name {
     chain input {
         type filter hook input priority -1
         ip saddr $all iifname != { "$name", "lo" } drop
-        ip daddr $all iifname != { "$name", "lo" } drop
+        ip daddr $all ip daddr != $services iifname != { "$name", "lo" } drop
         ip saddr $untrusted iifname "$name" goto untrusted
     }
     chain untrusted {

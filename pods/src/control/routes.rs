@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 
 use crate::manifest::service::{NODE_PORTS, Port, Service, Type};
 use crate::state::World;
-use crate::state::records::{Route, Routes};
+use crate::state::records::{OWN_SLOTS, Route, Routes};
 
 pub const MAX_SERVICES: u8 = 100;
 /// No user can take the ports from here on, and no web server of a node has them.
@@ -98,10 +98,11 @@ pub fn next(world: &World) -> Routes {
         .collect();
     for (name, service) in &world.services {
         // A pod may remember the address of a deleted Service.
-        let first = fastrand::u8(1..255);
+        let first = fastrand::u8(OWN_SLOTS);
         let new = || {
-            (first..255)
-                .chain(1..first)
+            (first..OWN_SLOTS.end)
+                .chain(OWN_SLOTS)
+                .chain(1..255)
                 .find(|slot| slots.insert(*slot))
                 .map(|slot| Route {
                     slot,

@@ -13,9 +13,40 @@ use super::proxy::Ports;
 use crate::machine::{self, SOON};
 use crate::pod::{BRIDGE, NETWORK};
 use crate::state::World;
-use crate::state::records::{CLUSTER_IPS, Status};
+use crate::state::records::{OWN_SLOTS, Status};
 
 const TABLE: &str = "table ip unum_pods";
+
+const ALL_IPS: &str = "169.254.198.0/24";
+/// The addresses of [`OWN_SLOTS`].
+const OWN_IPS: [&str; 5] = [
+    "169.254.198.32/27",
+    "169.254.198.64/26",
+    "169.254.198.128/26",
+    "169.254.198.192/27",
+    "169.254.198.224/28",
+];
+
+/// Each node has these addresses, and no packet with one leaves it.
+fn cluster_ips(world: &World) -> &'static [&'static str] {
+    match world.routes.values().all(|it| OWN_SLOTS.contains(&it.slot)) {
+        true => &OWN_IPS,
+        false => &[ALL_IPS],
+    }
+}
+
+/// Makes these cluster IPs local, and no others.
+fn route(wanted: &[&str]) -> Result<()> {
+    let change = |verb, ips| machine::run(SOON, &["ip", "route", verb, "local", ips, "dev", "lo"]);
+    for ips in wanted {
+        change("replace", ips)?;
+    }
+    let others = OWN_IPS.into_iter().chain([ALL_IPS]);
+    for ips in others.filter(|ips| !wanted.contains(ips)) {
+        drop(change("delete", ips));
+    }
+    Ok(())
+}
 
 fn text(world: &World, pods: &BTreeMap<String, Status>, unserved: &Ports) -> String {
     let [
@@ -85,6 +116,7 @@ fn text(world: &World, pods: &BTreeMap<String, Status>, unserved: &Ports) -> Str
             .filter_map(|node| world.address_of(*node))
             .map(|address| format!("{address}, ")),
     );
+    let cluster_ips = cluster_ips(world).join(", ");
     // A server of NFS believes a low port of a node, and podman would masquerade a pod as that.
     strays += &format!("iifname {BRIDGE} tcp sport < 1024 tcp flags & (syn | ack) == syn drop\n");
     format!(
@@ -107,7 +139,7 @@ fn text(world: &World, pods: &BTreeMap<String, Status>, unserved: &Ports) -> Str
                 type filter hook input priority 0;
                 ct status dnat accept
                 ct state related accept
-                ip daddr {CLUSTER_IPS} jump refuse\n{closed}
+                ip daddr {{ {cluster_ips} }} jump refuse\n{closed}
             }}
         }}\n"
     )
@@ -116,6 +148,7 @@ fn text(world: &World, pods: &BTreeMap<String, Status>, unserved: &Ports) -> Str
 #[derive(Default)]
 pub struct Rules {
     loaded: String,
+    routed: &'static [&'static str],
     /// Ends when the table may have gone.
     monitor: Option<JoinHandle<()>>,
 }
@@ -170,14 +203,14 @@ impl Rules {
         unserved: &Ports,
     ) -> Result<()> {
         if self.monitor.as_ref().is_none_or(JoinHandle::is_finished) {
-            self.loaded.clear();
-            machine::run(
-                SOON,
-                &["ip", "route", "replace", "local", CLUSTER_IPS, "dev", "lo"],
-            )?;
+            (self.loaded, self.routed) = Default::default();
             if self.monitor.replace(watch_for_flush()?).is_some() {
                 thread::spawn(|| restore_podman().unwrap_or_else(|e| eprintln!("{e:#}")));
             }
+        }
+        if self.routed != cluster_ips(world) {
+            route(cluster_ips(world))?;
+            self.routed = cluster_ips(world);
         }
         let text = text(world, pods, unserved);
         if text != self.loaded {
@@ -190,13 +223,24 @@ impl Rules {
 
 pub fn clear() {
     drop(machine::run(SOON, &["nft", "destroy", TABLE]));
-    drop(machine::run(
-        SOON,
-        &["ip", "route", "delete", "local", CLUSTER_IPS, "dev", "lo"],
-    ));
+    drop(route(&[]));
 }
 
 #[test]
 fn no_pod_connects_from_a_low_port() {
     assert!(text(&World::default(), &BTreeMap::new(), &Ports::new()).contains("sport < 1024"));
+}
+
+#[test]
+fn only_old_services_take_the_addresses_of_far_servers() {
+    let slots = OWN_IPS.iter().flat_map(|ips| {
+        let (first, bits) = ips[12..].split_once('/').unwrap();
+        (first.parse::<u8>().unwrap()..).take(1 << (32 - bits.parse::<u8>().unwrap()))
+    });
+    assert!(slots.eq(OWN_SLOTS));
+    let mut world = World::default();
+    for (slot, ips) in [(32, &OWN_IPS[..]), (3, &[ALL_IPS])] {
+        world.routes.entry(slot.to_string()).or_default().slot = slot;
+        assert_eq!(cluster_ips(&world), ips);
+    }
 }

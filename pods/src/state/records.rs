@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::ops::Range;
 
 use anyhow::{Result, ensure};
 use serde::de::DeserializeOwned;
@@ -30,8 +31,8 @@ const SECOND: [&str; 9] = [
 ];
 /// The length of the random end of a pod's name.
 pub const ID_CHARS: usize = 5;
-/// Each node has these addresses, and no packet with one leaves it.
-pub const CLUSTER_IPS: &str = "169.254.198.0/24";
+/// The slots whose addresses the tunnel between sites does not use. Others are of release 0.3.0, or were the last free ones.
+pub const OWN_SLOTS: Range<u8> = 32..240;
 
 pub fn encode(record: &impl Serialize) -> Vec<u8> {
     encode_as(1, record)
