@@ -123,7 +123,7 @@ pub(super) fn shop(cluster: &Cluster) -> Result<()> {
         cluster,
         N3,
         r#"directory=$(ssictl get pvc -n shop --no-headers | awk '$2 == "Bound" { print $3 }'); is "$(stat -c '%u %a' $directory)" '999 700'
-        refused denied user ls /srv/pod-claims/claims; refused 'deployment/db uses' ssictl delete pvc -n shop data
+        refused denied user ls /srv/pod-claims/claims; refused denied user mkdir /srv/pod-claims/own; refused 'deployment/db uses' ssictl delete pvc -n shop data
         ssictl cluster reboot --no-wait"#,
     )?;
     let (mut rows, mut next) = (vec![1], 2);

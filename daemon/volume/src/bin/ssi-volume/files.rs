@@ -97,8 +97,10 @@ pub fn copy_in(
         "the copying was interrupted"
     );
     if !from.exists() {
-        // Root cannot make directories over NFS.
-        fs::set_permissions(to, Permissions::from_mode(0o1777))?;
+        // Root cannot make directories over NFS, except for the claims of pods.
+        let is_for_root = record.name == "pod-claims";
+        let mode = if is_for_root { 0o755 } else { 0o1777 };
+        fs::set_permissions(to, Permissions::from_mode(mode))?;
         return Ok(Vec::new());
     }
     mount::must_be_free(&record.from)?;
