@@ -33,7 +33,11 @@ const SI_TKILL: i32 = -6;
 
 /// Has other nodes carry out such calls, whenever their probes are on.
 pub fn init() {
-    remote::init(&Hooks { begin, finish });
+    remote::init(&Hooks {
+        may_be_guest,
+        begin,
+        finish,
+    });
 }
 
 /// The caller begins a call that names the process `pid`. Does not sleep.

@@ -128,6 +128,8 @@ impl Named {
 /// The number of a system call, and its function.
 type Function = (u32, &'static CStr);
 
+const COMPAT_SETPGID: u32 = 57;
+
 /// The calls, which of their arguments is the process, and their forms for 64 and for 32 bits. Where the second is missing, its
 /// arguments are different, so it only reaches processes of this node.
 #[rustfmt::skip]
@@ -174,7 +176,7 @@ const CALLS: &[(Named, usize, Function, Option<Function>)] = &[
     (Named::LocalEinval, 1, (c::__NR_prctl, c"__x64_sys_prctl"), None),
     (Named::OwnParent, 0, (c::__NR_getppid, c"__x64_sys_getppid"), Some((64, c"__ia32_sys_getppid"))),
     (Named::OwnGroup, 0, (c::__NR_getpgrp, c"__x64_sys_getpgrp"), Some((65, c"__ia32_sys_getpgrp"))),
-    (Named::OwnNewGroup, 0, (c::__NR_setpgid, c"__x64_sys_setpgid"), Some((57, c"__ia32_sys_setpgid"))),
+    (Named::OwnNewGroup, 0, (c::__NR_setpgid, c"__x64_sys_setpgid"), Some((COMPAT_SETPGID, c"__ia32_sys_setpgid"))),
     (Named::OwnNewSession, 0, (c::__NR_setsid, c"__x64_sys_setsid"), None),
     (Named::OwnSocket, 0, (c::__NR_socket, c"__x64_sys_socket"), None),
     (Named::OwnHostName, 0, (c::__NR_uname, c"__x64_sys_newuname"), None),
@@ -209,11 +211,13 @@ pub enum Course {
     Hidden,
 }
 
-/// Both get the process that a call names, and its first four arguments.
+/// What decides about the calls.
 pub struct Hooks {
-    /// Must not sleep.
+    /// Whether a call in which the caller asks about itself may concern another node. Must not sleep.
+    pub may_be_guest: fn() -> bool,
+    /// Gets the process that a call names, and its first four arguments. Must not sleep.
     pub begin: fn(Named, i32, [u64; 4]) -> Course,
-    /// Runs in the caller.
+    /// Gets the same, and runs in the caller.
     pub finish: fn(Named, i32, [u64; 4]),
 }
 
@@ -232,8 +236,9 @@ fn probe(for_guests: bool) -> Result<Probe> {
         .filter(|call| call.0.is_for_guests() == for_guests);
     let forms =
         calls.flat_map(|call| [Some(call.2), call.3.filter(|_| cfg!(CONFIG_IA32_EMULATION))]);
+    let handler = if for_guests { entered_by_any } else { entered };
     // SAFETY: The handler is for these functions.
-    unsafe { Probe::all(forms.flatten().map(|function| function.1), entered) }
+    unsafe { Probe::all(forms.flatten().map(|function| function.1), handler) }
 }
 
 /// From now on, the hooks run around the calls with which any process can name one of another node.
@@ -325,8 +330,23 @@ fn named(call: Named, number: u32, pid: i32, a: &[u64; 4]) -> (Named, i32) {
     (call, pid)
 }
 
+/// Lets other programs pass the calls that concern only guests, before their arguments are read. Only setpgid(2) names a process.
+///
+/// # Safety
+/// As for [`entered`].
+unsafe fn entered_by_any(entry: &mut Entry) {
+    // SAFETY: The pointer is null or static.
+    let hooks = unsafe { HOOKS.load(Relaxed).as_ref() };
+    let names_process = matches!(syscall::number() as u32, c::__NR_setpgid | COMPAT_SETPGID);
+    if names_process || hooks.is_some_and(|hooks| (hooks.may_be_guest)()) {
+        // SAFETY: The caller vouches for it.
+        unsafe { entered(entry) }
+    }
+}
+
 /// # Safety
 /// It is the handler of a function in [`CALLS`]. Those whose process can be hidden get the registers as their argument.
+#[inline(never)]
 unsafe fn entered(entry: &mut Entry) {
     // SAFETY: The registers are the caller's own.
     let regs = unsafe { &*syscall::registers() };
