@@ -54,6 +54,16 @@ pub fn mappings(text: &[u8]) -> impl Iterator<Item = Mapping<'_>> {
     text.split(|byte| *byte == b'\n').filter_map(Mapping::parse)
 }
 
+/// Those that were made with `MAP_SHARED`. The other lines are not parsed.
+pub fn shared_mappings(text: &[u8]) -> impl Iterator<Item = Mapping<'_>> {
+    let is_shared = |line: &&[u8]| {
+        let access = line.split(|byte| *byte == b' ').nth(1);
+        access.is_some_and(|access| access.ends_with(b"s"))
+    };
+    let lines = text.split(|byte| *byte == b'\n');
+    lines.filter(is_shared).filter_map(Mapping::parse)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -70,6 +80,7 @@ mod tests {
         );
         assert_eq!(file.link_name(), "400000-401000");
         assert!(file.is_shared && file.is_writable);
+        assert!(shared_mappings(text).eq([file.clone()]));
         assert!(anonymous.name.is_empty() && !anonymous.is_shared && !anonymous.is_writable);
     }
 

@@ -62,7 +62,18 @@ pub fn open_here(pid: u32) -> Vec<Open> {
     open_among(pid, descriptors(&proc::living(pid)))
 }
 
-/// The same for [`file_descriptors`].
+/// Those of them that have such a name. The others cost less time.
+pub fn open_named(pid: u32, is_wanted: fn(&[u8]) -> bool) -> Vec<Open> {
+    let directory = proc::living(pid);
+    let mut wanted = descriptors(&directory);
+    wanted.retain(|fd| {
+        let name = fs::read_link(directory.join(format!("fd/{fd}")));
+        name.is_ok_and(|name| is_wanted(name.as_os_str().as_encoded_bytes()))
+    });
+    open_among(pid, wanted)
+}
+
+/// The same as [`open_here`] for [`file_descriptors`].
 pub fn files_here(pid: u32) -> Vec<Open> {
     open_among(pid, file_descriptors(pid))
 }

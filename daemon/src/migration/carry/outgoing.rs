@@ -254,7 +254,7 @@ impl Luggage {
             own.open.extend(Loaders::of(pids).directories(stand_still)?);
         }
         let others = match has_files && counters.is_none() {
-            true => Usage::of_user(uid, pids),
+            true => Usage::writes_of_user(uid, pids),
             false => Usage::default(),
         };
         for _ in 0..ATTEMPTS {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use ssi::proto::local_files::is_local;
 
 use super::places::Id;
-use crate::process::maps::{Mapping, mappings};
+use crate::process::maps::{Mapping, mappings, shared_mappings};
 use crate::process::{proc, ties};
 use crate::worker::marshal;
 
@@ -48,6 +48,10 @@ fn may_write(pid: u32, mapping: &Mapping<'_>) -> bool {
         .is_ok_and(|link| link.mode() & libc::S_IWUSR == 0)
 }
 
+fn processes_of(uid: u32, except: &[u32]) -> impl Iterator<Item = u32> {
+    proc::all().filter(move |pid| !except.contains(pid) && proc::uids(*pid).contains(&uid))
+}
+
 /// The file in a line of the `fdinfo` of an inotify file.
 fn watch(line: &str) -> Option<Id> {
     let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
@@ -66,12 +70,7 @@ impl Usage {
                 String::from_utf8_lossy(&text).into_owned()
             };
             for m in mappings(&proc::maps(pid)) {
-                let id = (m.device.0, m.device.1, m.ino);
-                all.mapped.insert(id);
-                if m.is_shared && may_write(pid, &m) {
-                    all.storable.insert(id.2);
-                    all.shared.insert(id);
-                }
+                all.add_mapping(pid, &m);
             }
             all.open
                 .extend(fs::read_link(proc::living(pid).join("cwd")));
@@ -83,17 +82,30 @@ impl Usage {
                             .filter_map(watch),
                     );
                 } else if is_local(&file.name) {
-                    all.open.insert(proc::path(&file.name));
-                    if file.flags & libc::O_ACCMODE == libc::O_RDWR {
-                        all.storable.insert(file.ino);
-                    }
-                    if file.flags & libc::O_ACCMODE != libc::O_RDONLY {
-                        all.written.insert(proc::path(&file.name));
-                    }
+                    all.add_file(&file);
                 }
             }
         }
         all
+    }
+
+    fn add_mapping(&mut self, pid: u32, m: &Mapping<'_>) {
+        let id = (m.device.0, m.device.1, m.ino);
+        self.mapped.insert(id);
+        if m.is_shared && may_write(pid, m) {
+            self.storable.insert(id.2);
+            self.shared.insert(id);
+        }
+    }
+
+    fn add_file(&mut self, file: &ties::Open) {
+        self.open.insert(proc::path(&file.name));
+        if file.flags & libc::O_ACCMODE == libc::O_RDWR {
+            self.storable.insert(file.ino);
+        }
+        if file.flags & libc::O_ACCMODE != libc::O_RDONLY {
+            self.written.insert(proc::path(&file.name));
+        }
     }
 
     /// Whether one of these processes has an inotify file. Blocks, for much less time than [`Self::of`].
@@ -107,7 +119,19 @@ impl Usage {
 
     /// That of all processes of a user, `except` these.
     pub(super) fn of_user(uid: u32, except: &[u32]) -> Self {
-        Self::of(proc::all().filter(|pid| !except.contains(pid) && proc::uids(*pid).contains(&uid)))
+        Self::of(processes_of(uid, except))
+    }
+
+    /// The same, but complete only in what they can change. A drain asks this in the pause of each of their programs.
+    pub(super) fn writes_of_user(uid: u32, except: &[u32]) -> Self {
+        let mut all = Self::default();
+        for pid in processes_of(uid, except) {
+            shared_mappings(&proc::maps(pid)).for_each(|m| all.add_mapping(pid, &m));
+            for file in ties::open_named(pid, is_local) {
+                all.add_file(&file);
+            }
+        }
+        all
     }
 
     pub(super) fn uses(&self, path: &Path, id: Id) -> bool {
