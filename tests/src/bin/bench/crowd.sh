@@ -8,7 +8,7 @@ readers=(bash dash 'busybox sh' python3 perl ruby node bc 'awk 1' 'sed p' sort c
     sha256sum md5sum base64 od nl paste fold xargs gzip xz 'tar x' 'diff - /dev/null' 'socat -u - /dev/null' 'make -f -' 'R --no-save' octave-cli ipython3)
 for program in "${readers[@]}"; do setsid -f sh -c "sleep 1000000 | $program" </dev/null &>/dev/null; done
 echo 'class Nap { public static void main(String[] a) throws Exception { Thread.sleep(1000000000L); } }' >Nap.java
-for program in 'java Nap.java' 'redis-server --port 7379 --save ""' 'emacs --fg-daemon' 'ssh-agent -D -a /tmp/agent' 'nats-server -p 7422' 'vmstat 60' \
+for program in 'java Nap.java' 'redis-server --port 7379 --save ""' 'emacs -Q --fg-daemon' 'ssh-agent -D -a /tmp/agent' 'nats-server -p 7422' 'vmstat 60' \
     'top -b -d 600' 'watch -n 600 date' 'flock /tmp/lock sleep 1000000' 'timeout 1000000 tail -f /dev/null'; do
     TERM=vt100 setsid -f sh -c "exec $program" </dev/null &>/dev/null
 done

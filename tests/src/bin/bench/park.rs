@@ -63,9 +63,10 @@ impl Bench {
             small.push(self.standstill("sweep 64")?);
             crowded.push(self.standstill("end_all; interpreters; sweep 1")?);
             large.push(self.standstill("end_all; sweep 4096")?);
-            self.step("end_all; sweep 4096; with_unum")?;
+            // CRIU's pre-dump sees changes by whole huge pages, so with those it would write everything each time.
+            self.step("end_all; sweep 4096 small; with_unum")?;
             unum.push(self.seconds("standstill")?);
-            self.step("end_all; sweep 4096; with_criu")?;
+            self.step("end_all; sweep 4096 small; with_criu")?;
             criu.push(self.seconds("standstill")?);
             self.step("end_all; rm -r $IMAGES/criu")?;
         }

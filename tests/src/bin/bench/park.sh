@@ -26,7 +26,7 @@ limit_disk() {
 
 sweep() {
     rm -f $LOG
-    as_user "sweep $1 >>$LOG"
+    as_user "sweep $* >>$LOG"
     soon grep -qs READY $LOG
 }
 
