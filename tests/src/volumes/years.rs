@@ -282,7 +282,7 @@ fn unheard(cluster: &Cluster) -> Result<()> {
     sh(
         cluster,
         server,
-        "nsenter -n -t $(cat /run/unum-volume-home/pid) nft 'add table ip wall; add chain ip wall in { type filter hook input priority 0; policy drop; }'",
+        "nsenter -n -t $(cat /run/unum-volume-home/pid) nft 'add table ip wall; add chain ip wall in { type filter hook input priority 0; }; add rule ip wall in iifname != lo drop'",
     )?;
     until(cluster, other, "test -e /run/unum-volume-home/pid")?;
     shared(cluster).map(drop)
