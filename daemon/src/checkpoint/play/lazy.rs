@@ -233,14 +233,7 @@ impl Images {
         // If much has changed, it is read faster in the order of its addresses.
         let slots = image.frames.all.iter().map(|frame| frame.newest).max();
         if slots.is_some_and(|last| last.saturating_sub(first_recent) < first_recent / 4) {
-            for (k, frame) in image.frames.all.iter().enumerate() {
-                if frame.newest >= first_recent && !frame.is_shared {
-                    while paging.tape.has_frame() || paging.is_held_up() {
-                        paging.serve_within(AGAIN)?;
-                    }
-                    paging.send_newest(k, first_recent)?;
-                }
-            }
+            paging.send_newest(first_recent)?;
         }
         let key = (image.frames.bytes, id.to_owned());
         loop {

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use ssi::proto::backlog::Backlog;
 use ssi::proto::migration::{self, Step};
-use ssi::proto::pages::{PAGE_BYTES, PageKind, PageRequest};
+use ssi::proto::pages::{MAX_PAGES, PAGE_BYTES, PageKind, PageRequest};
 use ssi::proto::process::Notice;
-use ssi::proto::runs::{HUGE_BYTES, Run, Runs};
+use ssi::proto::runs::{HUGE_BYTES, MAX_RUNS, Run, Runs};
 use ssi::proto::tape::{BUFFERS, Sizes};
 use ssi::proto::uapi::Reason;
 use ssi::proto::wire::{self, Kind};
@@ -157,6 +157,27 @@ fn part_of(entry: &Entry, range: &Range<u64>, is_wanted: impl Fn(&Slot) -> bool)
     })
 }
 
+/// Two entries of [`part_of`] without sharers as one, if they follow each other in one memory, and fit into a frame.
+fn joined(a: &Entry, b: &Entry) -> Option<Entry> {
+    fn split(entry: &Entry) -> Option<(&[Run], Runs)> {
+        let (runs, end) = Runs::read_from_suffix(&entry.tail).ok()?;
+        Some((<[Run]>::ref_from_bytes(runs).ok()?, end))
+    }
+    let ((first, mut end), (second, other)) = (split(a)?, split(b)?);
+    let (bytes, runs) = (a.bytes + b.bytes, first.len() + second.len());
+    let fits = end.token == other.token
+        && first.last()?.end.get() <= second.first()?.start.get()
+        && bytes as usize <= MAX_PAGES * PAGE_BYTES
+        && runs <= MAX_RUNS;
+    end.count = count(runs).into();
+    fits.then(|| Entry {
+        bytes,
+        slots: [&a.slots[..], &b.slots].concat(),
+        tail: [first.as_bytes(), second.as_bytes(), end.as_bytes()].concat(),
+        ..Entry::default()
+    })
+}
+
 fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
@@ -260,10 +281,29 @@ impl Paging {
         Ok(())
     }
 
-    /// Sends those pages of a frame that are in slots from `first` on.
-    pub(super) fn send_newest(&mut self, k: usize, first: u32) -> Result<()> {
+    /// Sends the pages in slots from `first` on, unless processes share them. Those of several frames go in one.
+    pub(super) fn send_newest(&mut self, first: u32) -> Result<()> {
+        let image = Arc::clone(&self.image);
+        let frames = image.frames.all.iter().enumerate();
+        let due = frames.filter(|(_, frame)| frame.newest >= first && !frame.is_shared);
         let is_wanted = |slot: &Slot| slot.number.get() >= first;
-        self.send(k, |entry| part_of(&entry, &(0..u64::MAX), is_wanted))
+        // A frame that cannot be read is left to the rounds.
+        let parts = due.filter_map(|(k, frame)| {
+            let entry = image.entry(frame.place).ok()?;
+            Some((k, part_of(&entry, &(0..u64::MAX), is_wanted).ok()?))
+        });
+        let mut parts = parts.peekable();
+        while let Some((k, mut all)) = parts.next() {
+            while let Some(more) = parts.peek().and_then(|(_, next)| joined(&all, next)) {
+                all = more;
+                parts.next();
+            }
+            while self.tape.has_frame() || self.is_held_up() {
+                self.serve_within(PULSE)?;
+            }
+            self.send(k, |_| Ok(all.clone()))?;
+        }
+        Ok(())
     }
 
     /// Sends a frame, with the others of its huge page. Returns all of them.
