@@ -309,6 +309,20 @@ fn has_own_group(files: &Files<'_>, name: &str) -> bool {
     gid.is_some_and(|gid| number_of(files.group, name) == Some(gid) && is_of_people(gid))
 }
 
+/// Groups of Debian whose members can become root, or read what only root may.
+const MIGHTY_GROUPS: [&str; 10] = [
+    "adm",
+    "disk",
+    "docker",
+    "kmem",
+    "libvirt",
+    "lxd",
+    "shadow",
+    "ssi",
+    "sudo",
+    "systemd-journal",
+];
+
 /// The name of the first group of a user who has none of their own.
 fn first_group(files: &Files<'_>, user: &str, gid: &str) -> Result<Option<String>, Fail> {
     if has_own_group(files, user) {
@@ -316,9 +330,10 @@ fn first_group(files: &Files<'_>, user: &str, gid: &str) -> Result<Option<String
     }
     let mut lines = files.group.lines().map(|line| line.split(':'));
     let name = lines.find_map(|mut fields| fields.next().filter(|_| fields.nth(1) == Some(gid)));
-    let name = name.filter(|_| gid != "0").ok_or_else(|| {
+    let is_harmless = |name: &&str| gid != "0" && !MIGHTY_GROUPS.contains(name);
+    let name = name.filter(is_harmless).ok_or_else(|| {
         let text = format!(
-            "its first group is that of root, or has no name. To change that: `groupadd {user}; usermod -g {user} {user}`"
+            "its first group would give rights of root on all nodes, or has no name. To change that: `groupadd {user}; usermod -g {user} {user}`"
         );
         Fail::refused("other-group", text)
     })?;
@@ -367,6 +382,17 @@ mod tests {
     use unum_api::account::User;
 
     use super::*;
+
+    #[test]
+    fn no_first_group_makes_root_of_a_user() {
+        let files = Files {
+            passwd: "",
+            group: "sudo:x:27:\nusers:x:100:\n",
+            shadow: "",
+        };
+        assert!(first_group(&files, "ops", "27").is_err());
+        assert!(first_group(&files, "ops", "100").is_ok_and(|name| name.is_some()));
+    }
 
     /// Plays a cluster that has the users ben and carol, and a node with another group `lab`. Tells each membership that
     /// it is asked for.
