@@ -12,7 +12,7 @@ use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
 use crate::harness::guide;
 use crate::harness::suite::{Leg, Test};
 
-pub(super) fn tests() -> [Test; 11] {
+pub(super) fn tests() -> [Test; 12] {
     [
         Test::new("refused", refused),
         Test::new("rights", rights),
@@ -21,6 +21,7 @@ pub(super) fn tests() -> [Test; 11] {
         Test::new("unlinked", unlinked),
         Test::new("busy", busy),
         Test::new("unheard", unheard),
+        Test::new("frozen", frozen),
         Test::new("damaged", damaged),
         Test::new("kept", kept),
         Test::new("restored", restored),
@@ -288,6 +289,16 @@ fn unheard(cluster: &Cluster) -> Result<()> {
     shared(cluster).map(drop)
 }
 
+/// A write that hangs is no health.
+fn frozen(cluster: &Cluster) -> Result<()> {
+    let [server, _] = shared(cluster)?;
+    sh(cluster, server, "ssictl volume exec home -- fsfreeze -f .")?;
+    until(cluster, server, "ssictl volume ls | grep 'has not ended'")?;
+    sh(cluster, server, "ssictl volume exec home -- fsfreeze -u .")?;
+    ensure!(shared(cluster)?[0] == server, "the server has changed");
+    Ok(())
+}
+
 /// A block of one copy changes, and later ext4 meets an error. A copy grows while its node is off, as in a crash during a resize.
 fn damaged(cluster: &Cluster) -> Result<()> {
     let [_, other] = shared(cluster)?;
@@ -328,7 +339,7 @@ fn kept(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// With the commands of the guide, the files come back from tar, and the cluster from before the resize.
+/// With the commands of the guide, the files come back from a copy, and the cluster from before the resize.
 fn restored(cluster: &Cluster) -> Result<()> {
     if sh(cluster, N1, "test -e /root/ssid.tar").is_err() {
         busy(cluster)?;
@@ -338,8 +349,14 @@ fn restored(cluster: &Cluster) -> Result<()> {
         guide::whole_script(heading, block).map(|script| format!("cd /root; {script}"))
     };
     let list = "ssictl volume exec home -- sh -c 'find user listed -type f -exec md5sum {} + | sort; getfacl -R user listed | sort'";
-    let before = sh(cluster, server, list)?;
+    // The client keeps a delegation for this file.
+    sh(
+        cluster,
+        N2,
+        "user sh -c 'echo new >/home/user/latest; sync /home/user/latest'",
+    )?;
     sh(cluster, server, &typed("## Volumes", 0)?)?;
+    let before = sh(cluster, server, list)?;
     sh(
         cluster,
         server,
@@ -366,11 +383,15 @@ fn restored(cluster: &Cluster) -> Result<()> {
 /// n1 has the files as a plain `/home` again, and the others have their own.
 fn local(cluster: &Cluster) -> Result<()> {
     shared(cluster)?;
+    run(cluster, N3, "as anna mkdir /home/anna/cache; mkdir -p /srv/box
+        systemd-run -qu box -p BindPaths=/home/anna/cache:/srv/box -p User=anna --service-type=exec sleep 999
+        refused 'mounted on /srv/box' ssictl volume rm home --to-local; systemctl stop box")?;
     let list = "find . -type f ! -path './.unum-*' -exec md5sum {} + | sort";
     let before = sh(
         cluster,
         N1,
-        &format!("ssictl volume move home --to n1 >&2; ssictl volume exec home -- {list}"),
+        &format!("ssictl volume move home --to n1 >&2
+            ssictl volume exec home -- sh -c 'cd anna/cache; chattr +d .; ln -s x link'; ssictl volume exec home -- {list}"),
     )?;
     sh(
         cluster,

@@ -233,7 +233,8 @@ fn examine(
             can_hold(machine, record, copy, answer)
         }
         Question::Remove if machine.is_installed(Unit::Mount) => {
-            mount::must_be_unused(&record.mount)
+            mount::must_be_unused(&record.mount)?;
+            mount::must_not_be_bound(record)
         }
         Question::Do(nodes, task) if nodes.contains(&view.own) => {
             carry_out(machine, view, task, control, answer)

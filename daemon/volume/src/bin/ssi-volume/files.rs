@@ -47,6 +47,25 @@ fn copy(from: &Path, to: &Path, left_out: &[&str], bytes: u64, control: &Control
     Ok(())
 }
 
+/// Like [`copy`], but fails if a file changes meanwhile, as through a mount in a container. Returns what was copied.
+fn copy_unchanged(
+    from: &Path,
+    to: &Path,
+    left_out: &[&str],
+    bytes: u64,
+    control: &Control,
+) -> Result<Survey> {
+    // The times of files are compared by the second.
+    let begun = now_s() + 1;
+    (0..3).try_for_each(|_| control.pause())?;
+    copy(from, to, left_out, bytes, control)?;
+    let survey = Survey::of(from, control)?;
+    if let Some((changed, path)) = &survey.newest {
+        ensure!(*changed < begun, "{path:?} has changed meanwhile");
+    }
+    Ok(survey)
+}
+
 /// Gives the copies below `to` what cp(1) leaves out, and syncs them. Returns what to say of quotas.
 fn finish(survey: &Survey, from: &Path, to: &Path) -> Result<Vec<String>> {
     let top = File::open(to)?;
@@ -107,14 +126,7 @@ pub fn copy_in(
     if !mount::is_read_only_mount(&record.from)? {
         protect(machine, record)?;
     }
-    // The times of files are compared by the second.
-    let begun = now_s() + 1;
-    (0..3).try_for_each(|_| control.pause())?;
-    copy(from, &to, &NOT_COPIED, bytes, control)?;
-    let survey = Survey::of(from, control)?;
-    if let Some((changed, path)) = &survey.newest {
-        ensure!(*changed < begun, "{path:?} has changed meanwhile");
-    }
+    let survey = copy_unchanged(from, &to, &NOT_COPIED, bytes, control)?;
     finish(&survey, from, &to)
 }
 
@@ -135,6 +147,11 @@ fn take_rights(from: &Path, to: &Path) -> Result<()> {
 pub fn copy_out(machine: &Machine, record: &Record, control: &Control) -> Result<Vec<String>> {
     let (from, to) = (machine.served("files")?, Path::new(&record.mount));
     let (hidden, name) = (to.join(format!(".unum-new-{}", record.id)), &record.mount);
+    let done = format!("{name} is a local directory with the files of the volume");
+    // An earlier command was interrupted, and users may have worked there since.
+    if machine.has("is-local") {
+        return Ok(vec![done]);
+    }
     drop(fs::remove_dir_all(&hidden));
     ensure!(!mount::is_mounted(record)?, "{name} is still mounted");
     for entry in fs::read_dir(to)? {
@@ -156,7 +173,7 @@ pub fn copy_out(machine: &Machine, record: &Record, control: &Control) -> Result
     fs::create_dir(&hidden)?;
     fs::set_permissions(&hidden, Permissions::from_mode(0o700))?;
     fs::create_dir(&new)?;
-    let copied = copy(&from, &new, &[], survey.bytes, control).and_then(|()| {
+    let copied = copy_unchanged(&from, &new, &[], survey.bytes, control).and_then(|survey| {
         take_rights(&new, to)?;
         for entry in fs::read_dir(&new)?.collect::<Result<Vec<_>, _>>()? {
             let mut place = to.join(entry.file_name());
@@ -169,15 +186,12 @@ pub fn copy_out(machine: &Machine, record: &Record, control: &Control) -> Result
             }
             renameat_with(CWD, entry.path(), CWD, place, RenameFlags::NOREPLACE)?;
         }
-        Ok(())
+        Ok(survey)
     });
     drop(fs::remove_dir_all(&hidden));
-    copied?;
-    let mut notes = finish(&survey, &from, to)?;
+    let mut notes = finish(&copied?, &from, to)?;
     machine.engine(&["mark", "is-local"])?;
-    notes.push(format!(
-        "{name} is a local directory with the files of the volume"
-    ));
+    notes.push(done);
     let options = mount::restrictions(name)?;
     let lacking = record.options.difference(&options);
     notes.extend(lacking.map(|option| format!("{name} is no longer mounted {option}")));

@@ -20,6 +20,8 @@ use crate::machine::Machine;
 use crate::mount::device_name;
 
 const WRITE_EVERY: Duration = Duration::from_secs(20);
+/// A write that takes longer is reported. Nobody takes over for that, because a frozen file system cannot be unmounted.
+const WRITE_IN: Duration = Duration::from_mins(1);
 /// When no client has had an answer for so long, the server makes its network devices anew. After twice that, it hands over.
 const UNHEARD: Duration = Duration::from_secs(45);
 /// The other node may have the same fault, and each change of server holds up all programs.
@@ -59,6 +61,8 @@ fn write(machine: &Machine) -> Result<Health> {
 pub struct Watch {
     /// The PID of the server, and what was last found of it.
     found: Arc<Mutex<Option<(u32, Health)>>>,
+    /// When the write began that is under way.
+    writing: Arc<Mutex<Option<Instant>>>,
     /// Since when no client gets an answer, and whether the network was made anew for that.
     unheard: Option<(Instant, bool)>,
     handed_over: Option<Instant>,
@@ -68,12 +72,16 @@ pub struct Watch {
 impl Watch {
     pub fn start(machine: &Machine) -> Self {
         let (machine, found) = (machine.clone(), Arc::<Mutex<_>>::default());
-        let last = Arc::clone(&found);
+        let writing = Arc::<Mutex<_>>::default();
+        let (last, began) = (Arc::clone(&found), Arc::clone(&writing));
+        let note = move |time| drop(began.lock().map(|mut began| *began = time));
         thread::spawn(move || {
             loop {
+                note(Some(Instant::now()));
                 let now = machine
                     .server()
                     .and_then(|pid| Some((pid, write(&machine).ok()?)));
+                note(None);
                 if let Ok(mut last) = last.lock() {
                     *last = now;
                 }
@@ -82,6 +90,7 @@ impl Watch {
         });
         Self {
             found,
+            writing,
             unheard: None,
             handed_over: None,
             accounts: Vec::new(),
@@ -89,6 +98,15 @@ impl Watch {
     }
 
     pub fn health(&self, machine: &Machine) -> Health {
+        let mut health = self.last_found(machine);
+        let began = self.writing.lock().ok().and_then(|began| *began);
+        if began.is_some_and(|began| began.elapsed() > WRITE_IN) && machine.server().is_some() {
+            health.write_error = Some("a write has not ended for a minute".into());
+        }
+        health
+    }
+
+    fn last_found(&self, machine: &Machine) -> Health {
         let found = self.found.lock().ok().and_then(|found| found.clone());
         let found = found.filter(|found| Some(found.0) == machine.server());
         found.unwrap_or_default().1
@@ -116,7 +134,7 @@ impl Watch {
             .then(|| self.unheard.unwrap_or((Instant::now(), false)));
         let has_lasted = |time| self.unheard.is_some_and(|one| one.0.elapsed() > time);
         let (is_late, is_lost) = (has_lasted(UNHEARD), has_lasted(2 * UNHEARD));
-        let why = self.health(machine).write_error;
+        let why = self.last_found(machine).write_error;
         if let Some(why) = why.or(is_lost.then(|| "no client gets an answer".into()))
             && drbd.is_some_and(|drbd| drbd.is_in_sync())
             && self

@@ -136,6 +136,15 @@ fn must_have_one_name(path: &Path, above: &Mounted) -> Result<()> {
     Ok(())
 }
 
+/// No mount shows the volume at another place. Such a one would outlive its removal.
+pub fn must_not_be_bound(record: &Record) -> Result<()> {
+    let all = table(std::process::id())?;
+    let path = Path::new(&record.mount);
+    let own = above(&all, path).filter(|m| m.target == record.mount && m.fstype.starts_with("nfs"));
+    own.filter(|_| record.source.is_none())
+        .map_or(Ok(()), |own| must_have_one_name(path, own))
+}
+
 /// It is on a local disk, has no mounts below it, and nobody uses it.
 pub fn must_be_free(path: &str) -> Result<()> {
     let all = table(std::process::id())?;

@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use rustix::fs::{AtFlags, CWD, FileType, IFlags, Statx, StatxFlags, lgetxattr, statx};
 use rustix::io::Errno;
 use unum_volume::{COPY_ON_PARTITION, Owners};
@@ -80,7 +80,7 @@ impl Survey {
             control.go_on()?;
             let file = match look(&path) {
                 Err(Errno::NOENT) => continue,
-                file => file.with_context(|| format!("cannot read {path:?}"))?,
+                file => file.map_err(|e| anyhow!("{e}, so it cannot read {path:?}"))?,
             };
             let own = (file.stx_dev_major, file.stx_dev_minor);
             ensure!(
@@ -88,7 +88,8 @@ impl Survey {
                 "{} has subvolumes or mounts, such as {path:?}",
                 top.display()
             );
-            if FileType::from_raw_mode(file.stx_mode.into()).is_dir() {
+            let kind = FileType::from_raw_mode(file.stx_mode.into());
+            if kind.is_dir() {
                 let entries = fs::read_dir(&path).into_iter().flatten().flatten();
                 let entries = entries.filter(|one| path != top || !is_left_out(&one.file_name()));
                 todo.extend(entries.map(|entry| entry.path()));
@@ -96,7 +97,8 @@ impl Survey {
                 continue;
             }
             survey.count(&file, &path, &mut buffer);
-            if !flags(&file).is_empty() {
+            // Links inherit flags from their directories, but nothing can set theirs.
+            if (kind.is_dir() || kind.is_file()) && !flags(&file).is_empty() {
                 let name = path.strip_prefix(top)?.to_owned();
                 survey.flagged.push((name, flags(&file)));
             }
