@@ -383,8 +383,9 @@ fn restored(cluster: &Cluster) -> Result<()> {
 /// n1 has the files as a plain `/home` again, and the others have their own.
 fn local(cluster: &Cluster) -> Result<()> {
     shared(cluster)?;
-    run(cluster, N3, "as anna mkdir /home/anna/cache; mkdir -p /srv/box
-        systemd-run -qu box -p BindPaths=/home/anna/cache:/srv/box -p User=anna --service-type=exec sleep 999
+    run(cluster, N3, "as anna mkdir -p /home/anna/cache; mkdir -p /srv/box
+        systemd-run -qu box --uid anna unshare -Urm sh -c 'mount --bind /home/anna/cache /srv/box; exec sleep 998'
+        until pgrep -xf 'sleep 998'; do systemctl is-active box; sleep 1; done
         refused 'mounted on /srv/box' ssictl volume rm home --to-local; systemctl stop box")?;
     let list = "find . -type f ! -path './.unum-*' -exec md5sum {} + | sort";
     let before = sh(
