@@ -118,12 +118,13 @@ mod tests {
             ("Replace the module", 1),
             ("Remove by hand", 1),
             ("Back up", 2),
+            ("Volumes", 1),
             ("A node does not start", 1),
             ("Attach from another machine", 1),
         ];
         assert_eq!(some, known);
         let first = script("Back up", 0).unwrap();
-        let wanted = "set -e\nsystemctl stop ssid\ntar -C /var/lib/ssid -cf ssid.tar .\nsystemctl start ssid";
+        let wanted = "set -e\nsystemctl stop ssid\n(umask 77; tar -C /var/lib/ssid -cf ssid.tar .)\nsystemctl start ssid";
         assert_eq!(first, wanted);
         assert!(script("Back up", 2).is_err() && script("No such", 0).is_err());
     }
