@@ -23,11 +23,13 @@ pub(super) struct Judged {
     pub verdicts: Vec<Result<(), Failure>>,
 }
 
-/// Names and hashes of stored files are private, and so are Secrets, capabilities and the keys of sites.
+/// Names and hashes of stored files are private, and so are Secrets, capabilities and the keys of sites. The reports of volumes have
+/// the quotas of all users, and names of their files.
 fn is_private(name: &str) -> bool {
     name.starts_with(crate::store::entries::PREFIX)
         || name.starts_with(capabilities::PREFIX)
         || name.starts_with(crate::membership::sites::PREFIX)
+        || name.starts_with(unum_volume::REPORTS)
         || crate::pods::is_secret(name)
 }
 
@@ -218,6 +220,7 @@ mod tests {
                 && may(READ, "kv:unum/access/rules", None)
         );
         assert!(!may(READ, "kv:unum/capabilities/0", Some(&rule)));
+        assert!(!may(READ, "kv:unum/volume-reports/home/1", Some(&rule)));
         assert!(may("lock", "lock:u1000/a", None) && !may("lock", "lock:u10001/a", None));
     }
 }
