@@ -16,6 +16,8 @@ use unum_api::account::{
 use crate::fail::{Fail, printable};
 use crate::{ask, out};
 
+const SYSTEM_UID: &str = "its UID is one of those for the system (below 1000, or from 61184 to 65534); `usermod -u` changes it";
+
 /// Whether a UID or GID is neither one of the system, nor that of `nobody`.
 fn is_of_people(id: &str) -> bool {
     id.parse().is_ok_and(is_person)
@@ -71,8 +73,11 @@ fn take_over(socket: &Path, files: &Files<'_>, names: &[String]) -> Result<(), F
     let users = users(files, today());
     let cluster: AccountsReply = ask::once(socket, "Accounts", &serde_json::json!({}))?;
     if let Some(name) = names.iter().find(|name| !users.contains_key(*name)) {
-        let text = format!("/etc/passwd has no user {name} with a UID from 1000 on");
+        let text = format!("/etc/passwd has no user {name}, or {SYSTEM_UID}");
         return Err(Fail::said(text, ""));
+    }
+    for name in people_with_system_uids(files).filter(|_| names.is_empty()) {
+        out::line(&format!("{} stays as it is: {SYSTEM_UID}", printable(name)))?;
     }
     let mut refused = 0;
     let mut groups = BTreeMap::<String, Vec<String>>::new();
@@ -141,9 +146,9 @@ fn add_user(
         add_group(socket, cluster, group, user.parameters.gid)?;
     }
     let reply: AddedReply = ask::once(socket, "AddUser", &user.parameters)?;
-    let but = match user.left_out.is_empty() {
+    let but = match user.only_here.is_empty() {
         true => String::new(),
-        false => format!(", but is in {} only here", user.left_out.join(", ")),
+        false => format!(", but {} only here", user.only_here.join(", and ")),
     };
     let group = user.parameters.first_group;
     let group = group.map_or(String::new(), |name| {
@@ -217,9 +222,8 @@ fn advice(fail: &Fail) -> String {
 #[derive(Debug)]
 struct Found {
     parameters: AddUserParameters,
-    /// The groups of the system and of other users that the user is in. They give rights such as those of `sudo`, which a user of
-    /// one machine must not get on all.
-    left_out: Vec<String>,
+    /// What the cluster does not take over, as in "has a password".
+    only_here: Vec<String>,
 }
 
 /// Number of days since 1970, as in shadow(5).
@@ -256,7 +260,6 @@ fn users(files: &Files<'_>, today: i64) -> BTreeMap<String, Result<Found, Fail>>
         if let Some(limit) = limit(files.shadow, name, today) {
             return Some((name.to_owned(), Err(Fail::refused("limited", limit))));
         }
-        let (_, left_out) = groups_of(files, name);
         let parameters = AddUserParameters {
             name: name.to_owned(),
             uid: Some(uid),
@@ -271,18 +274,50 @@ fn users(files: &Files<'_>, today: i64) -> BTreeMap<String, Result<Found, Fail>>
         };
         let found = Found {
             parameters,
-            left_out,
+            only_here: only_here(files, name),
         };
         Some((name.to_owned(), Ok(found)))
     });
     found.collect()
 }
 
+/// The users other than root who look like people, by a password or by a shell and a home, and have no UID of people.
+fn people_with_system_uids<'a>(files: &Files<'a>) -> impl Iterator<Item = &'a str> {
+    files.passwd.lines().filter_map(|line| {
+        let [name, _, uid, _, _, home, shell] = Vec::from_iter(line.split(':'))[..] else {
+            return None;
+        };
+        let logs_in = home.starts_with("/home/") && shell.ends_with("sh")
+            || password_of(files.shadow, name).is_some();
+        (logs_in && uid != "0" && !is_of_people(uid)).then_some(name)
+    })
+}
+
+/// What a user has only on this machine after an import.
+fn only_here(files: &Files<'_>, user: &str) -> Vec<String> {
+    /// From so many days on, chage(1) says that a password never expires.
+    const NEVER: i64 = 10_000;
+    let (groups, password) = (groups_of(files, user).1, password_of(files.shadow, user));
+    let longest = shadow_field(files.shadow, user, 4).and_then(|days| days.parse().ok());
+    // Such groups give rights like those of `sudo`, which a user of one machine must not get on all.
+    let groups = (!groups.is_empty()).then(|| format!("is in {}", groups.join(", ")));
+    let password = password.and_then(|_| match hash_of(files.shadow, user) {
+        None => Some("has a password (its hash is outdated: `ssictl user passwd`)"),
+        Some(_) => longest
+            .filter(|days| (0..NEVER).contains(days))
+            .map(|_| "has to change the password regularly"),
+    });
+    Vec::from_iter(groups.into_iter().chain(password.map(str::to_owned)))
+}
+
+fn shadow_field<'a>(shadow: &'a str, user: &str, place: usize) -> Option<&'a str> {
+    let mut lines = shadow.lines().map(|line| line.split(':'));
+    lines.find_map(|mut fields| (fields.next() == Some(user)).then(|| fields.nth(place - 1))?)
+}
+
 /// The limit of an account that it would lose as one of the cluster, and how to end it.
 fn limit(shadow: &str, user: &str, today: i64) -> Option<String> {
-    let mut lines = shadow.lines().map(|line| line.split(':').collect());
-    let fields: Vec<&str> = lines.find(|fields: &Vec<&str>| fields.first() == Some(&user))?;
-    let number = |place: usize| fields.get(place)?.parse::<i64>().ok();
+    let number = |place| shadow_field(shadow, user, place)?.parse::<i64>().ok();
     let (changed, longest, end) = (number(2), number(4), number(7));
     if end.is_some_and(|end| end >= 0) {
         return Some(format!(
@@ -362,11 +397,14 @@ fn groups_of(files: &Files<'_>, user: &str) -> (Vec<String>, Vec<String>) {
     (people, system)
 }
 
-/// The hash of a password. A password that is locked is not taken over.
+/// The hash of a password that is not locked.
+fn password_of<'a>(shadow: &'a str, user: &str) -> Option<&'a str> {
+    shadow_field(shadow, user, 1).filter(|hash| hash.len() > 1 && !hash.starts_with(['!', '*']))
+}
+
+/// The same, unless it is one of DES, which the cluster does not take.
 fn hash_of(shadow: &str, user: &str) -> Option<PasswordHash> {
-    let mut lines = shadow.lines().map(|line| line.split(':'));
-    let hash = lines.find_map(|mut fields| (fields.next() == Some(user)).then(|| fields.next())?);
-    let hash = hash.filter(|hash| hash.starts_with('$'));
+    let hash = password_of(shadow, user).filter(|hash| hash.starts_with('$'));
     hash.map(|hash| PasswordHash(hash.to_owned()))
 }
 
@@ -462,16 +500,31 @@ mod tests {
         assert!(all["short"].is_err());
         let Found {
             parameters: anna,
-            left_out,
+            only_here,
         } = all.remove("anna").unwrap().unwrap();
         assert_eq!((anna.uid, anna.gid), (Some(1000), Some(1001)));
         assert_eq!(anna.real_name.as_deref(), Some("Anna"));
         assert_eq!(groups_of(&files, "anna").0, ["team", "ben"]);
-        assert_eq!(left_out, ["sudo"]);
+        assert_eq!(only_here, ["is in sudo"]);
         assert_eq!(anna.password, Some(PasswordHash("$y$hash".to_owned())));
         let ben = all.remove("ben").unwrap().unwrap().parameters;
         assert_eq!(ben.first_group.as_deref(), Some("users"));
         assert_eq!(hash_of(files.shadow, "ben"), None);
+    }
+
+    #[test]
+    fn what_is_not_taken_over_is_named() {
+        let files = Files {
+            passwd: "root:x:0:0::/root:/bin/sh\npostgres:x:105:105::/var/lib/postgresql:/bin/bash\n\
+                old:x:600:100::/u/old:/bin/csh\nkeyed:x:62000:100::/home/keyed:/bin/bash\n",
+            group: "",
+            shadow: "root:$y$h:1::::::\npostgres:!:1::::::\nold:abJnggxhB/yWI:1::::::\n\
+                aging:$y$h:1:0:90:7:::\nusual:$y$h:1:0:99999:7:::\n",
+        };
+        assert!(people_with_system_uids(&files).eq(["old", "keyed"]));
+        assert!(only_here(&files, "old")[0].contains("its hash is outdated"));
+        assert!(only_here(&files, "aging")[0].contains("regularly"));
+        assert!(only_here(&files, "usual").is_empty());
     }
 
     #[test]
