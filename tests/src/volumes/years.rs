@@ -101,7 +101,25 @@ fn shared(cluster: &Cluster) -> Result<[Node; 2]> {
     Ok(nodes)
 }
 
-/// A clash, a dry run, a node that cannot reach the server, and Ctrl-C all leave `/home` as it was.
+fn on_all(cluster: &Cluster, script: &str) -> Result<()> {
+    let script = format!("cd /root; {script}");
+    cluster
+        .on_all(&cluster.nodes(), |on| sh(cluster, on, &script))
+        .map(drop)
+}
+
+fn back_up_cluster(cluster: &Cluster) -> Result<()> {
+    on_all(cluster, "systemctl stop ssid")?;
+    on_all(cluster, &guide::script("Back up", 0)?)?;
+    healthy(cluster).map(drop)
+}
+
+fn restore_cluster(cluster: &Cluster) -> Result<()> {
+    on_all(cluster, &guide::fenced_script("## Back up", 0)?)?;
+    on_all(cluster, &guide::script("Back up", 1)?)
+}
+
+/// A clash, a dry run, the answer no, a node that cannot reach the server, and Ctrl-C all leave `/home` as it was.
 fn refused(cluster: &Cluster) -> Result<()> {
     const CREATE: &str = "ssictl volume create home --mount /home --copies 2";
     let state = "findmnt -no SOURCE,OPTIONS /home || true; ls -A /home /home.local 2>&1 || true";
@@ -121,6 +139,13 @@ fn refused(cluster: &Cluster) -> Result<()> {
     ] {
         ensure!(plan.contains(part), "{plan}");
     }
+    sh(
+        cluster,
+        N1,
+        &format!(
+            "refused 'nodev, nosuid*Go on*nothing has changed' script -qec '{CREATE}' /dev/null <<<n"
+        ),
+    )?;
     let wall = "nft 'add table ip wall; add chain ip wall out { type filter hook output priority 0; }; add rule ip wall out tcp dport 2049 drop'";
     sh(cluster, N3, wall)?;
     sh(
@@ -146,6 +171,7 @@ fn rights(cluster: &Cluster) -> Result<()> {
     }
     run(cluster, N3, "ssictl volume quota home | grep '^ *alice .* 4.00 MiB'
         refused 'no such user' ssictl volume quota home -- --help
+        lacks reports as anna ssictl kv ls unum/
         ssictl volume quota home anna --files 20; refused 'quota exceeded' as anna touch /home/anna/{1..30}
         ssictl volume quota home anna --files 0; as anna touch /home/anna/{1..30}")?;
     until(
@@ -235,14 +261,7 @@ fn unlinked(cluster: &Cluster) -> Result<()> {
 /// While all nodes write, the volume fills up and grows. Its server loses its network card, reboots, and a copy is replaced.
 fn busy(cluster: &Cluster) -> Result<()> {
     let ([server, other], mut writers) = (shared(cluster)?, Writers::start(cluster)?);
-    cluster.on_all(&cluster.nodes(), |on| {
-        sh(cluster, on, "systemctl stop ssid")
-    })?;
-    let back_up = guide::script("Back up", 0)?;
-    cluster.on_all(&cluster.nodes(), |on| {
-        sh(cluster, on, &format!("cd /root; {back_up}"))
-    })?;
-    healthy(cluster)?;
+    back_up_cluster(cluster)?;
     run(
         cluster,
         N3,
@@ -362,10 +381,7 @@ fn restored(cluster: &Cluster) -> Result<()> {
         server,
         "ssictl volume exec home -- sh -c 'chattr -i alice/sealed; rm -r *'",
     )?;
-    let stop = guide::fenced_script("## Back up", 0)?;
-    cluster.on_all(&cluster.nodes(), |on| sh(cluster, on, &stop))?;
-    let restore = format!("cd /root; {}", guide::script("Back up", 1)?);
-    cluster.on_all(&cluster.nodes(), |on| sh(cluster, on, &restore))?;
+    restore_cluster(cluster)?;
     until(cluster, server, "ssictl volume ls | grep 'volume adopt'")?;
     sh(cluster, server, &typed("## Volumes", 2)?)?;
     ensure!(shared(cluster)?[0] == server, "the server has changed");
@@ -380,9 +396,11 @@ fn restored(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// n1 has the files as a plain `/home` again, and the others have their own.
+/// n1 has the files as a plain `/home` again, and the others have their own. That holds although the daemon of the command dies,
+/// and after the restore of a backup that has the volume.
 fn local(cluster: &Cluster) -> Result<()> {
     shared(cluster)?;
+    back_up_cluster(cluster)?;
     run(cluster, N3, "as anna mkdir -p /home/anna/cache; mkdir -p /srv/box
         systemd-run -qu box --uid anna unshare -Urm sh -c 'mount --bind /home/anna/cache /srv/box; exec sleep 998'
         until pgrep -xf 'sleep 998'; do systemctl is-active box; sleep 1; done
@@ -394,20 +412,31 @@ fn local(cluster: &Cluster) -> Result<()> {
         &format!("ssictl volume move home --to n1 >&2
             ssictl volume exec home -- sh -c 'cd anna/cache; chattr +d .; ln -s x link'; ssictl volume exec home -- {list}"),
     )?;
+    sh(cluster, N1, "ssictl volume rm home --to-local &
+        until compgen -G '/home/.unum-new-*'; do kill -0 $!; sleep 0.1; done; systemctl kill -s STOP ssid
+        until test -e /var/lib/unum-volumes/home/is-local; do sleep 1; done; systemctl kill -s KILL ssid
+        if wait $!; then false; fi; mkdir /home/user/since")?;
+    until(cluster, N1, "ssictl volume ls")?;
     sh(
         cluster,
         N1,
-        "ssictl volume rm home --to-local | grep 'stays in /home/.unum-disk'; findmnt -t ext4 /home",
+        "ssictl volume rm home --to-local | grep 'stays in /home/.unum-disk'; test -d /home/user/since",
     )?;
-    let after = sh(cluster, N1, &format!("cd /home; {list}"))?;
-    ensure!(before == after, "it was {before}, and is {after}");
-    run(cluster, N1, RIGHTS)?;
-    for on in [N2, N3] {
-        sh(
+    let is_local = || {
+        let after = sh(
             cluster,
-            on,
-            &format!("grep {on} /home/user/own; test ! -e /home/alice/diary"),
+            N1,
+            &format!("findmnt -t ext4 /home >&2; cd /home; {list}"),
         )?;
-    }
-    Ok(())
+        ensure!(before == after, "it was {before}, and is {after}");
+        run(cluster, N1, RIGHTS)?;
+        let own = |on| format!("grep {on} /home/user/own; test ! -e /home/alice/diary");
+        cluster.on_all(&[N2, N3], |on| sh(cluster, on, &own(on)))
+    };
+    is_local()?;
+    restore_cluster(cluster)?;
+    until(cluster, N1, "ssictl volume ls | grep 'it cannot mount'")?;
+    is_local()?;
+    sh(cluster, N1, "ssictl volume rm home --force")?;
+    is_local().map(drop)
 }

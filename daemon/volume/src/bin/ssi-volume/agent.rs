@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use unum_volume::{Disk, FIRST_FORMAT, Phase, Record, Report, SiteRole, View};
 
-use crate::answer::{answer, can_mount, must_have_packages};
+use crate::answer::{answer, can_mount, must_have_packages, reach_server};
 use crate::drbd::{self, Drbd};
 use crate::health::Watch;
 use crate::job::{Control, Job};
@@ -208,13 +208,16 @@ impl Agent {
         Ok(())
     }
 
-    /// Before the first mount, the files that this machine has there make way.
-    fn set_aside(&self) -> Result<()> {
+    /// Before the first mount, the files that this machine has there make way. With `needs_server`, they stay until that answers.
+    fn set_aside(&self, needs_server: bool) -> Result<()> {
         if !self.machine.has("aside") {
             if let Some(why) = &self.view.obstacle {
                 bail!("{why}");
             }
             can_mount(&self.machine, &self.view)?;
+            if needs_server {
+                reach_server(&self.machine, &self.view)?;
+            }
             self.machine.engine(&["set_aside"])?;
         }
         Ok(())
@@ -228,7 +231,8 @@ impl Agent {
         self.report.is_mounted = false;
         // The site may have mounted it.
         if machine.has("aside") || !mount::is_mounted(record)? {
-            self.set_aside()?;
+            // A node that has joined later may not reach the server. The record of a restored backup may have none.
+            self.set_aside(self.report.done != Phase::Trying)?;
             machine.install(Unit::Mount, true)?;
         }
         self.report.is_mounted = usage.is_some();
@@ -296,7 +300,7 @@ impl Agent {
         }
         // Files that are shared where they are do not move.
         if is_single && view.record.from == view.record.mount {
-            self.set_aside()?;
+            self.set_aside(false)?;
         }
         machine.install(Unit::Server, is_single)?;
         if !is_single {
@@ -352,7 +356,7 @@ impl Agent {
             words.extend(["-N", &inodes]);
         }
         if record.format == FIRST_FORMAT {
-            self.set_aside()?;
+            self.set_aside(false)?;
         } else {
             words.extend(["-O", "quota"]);
         }

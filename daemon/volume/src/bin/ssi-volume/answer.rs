@@ -162,19 +162,27 @@ fn can_create(
     Ok(())
 }
 
+/// Mounts the volume once, where nobody sees it.
+pub fn reach_server(machine: &Machine, view: &View) -> Result<()> {
+    let engine = machine.path("engine");
+    let advice = view.record.address.map_or(
+        "",
+        |_| ", for which the network must accept a further MAC address",
+    );
+    output("40", &["bash", &engine.to_string_lossy(), "try_mount"])
+        .map(drop)
+        .with_context(|| format!("it cannot mount {}{advice}", view.record.what()))
+}
+
 /// The server answers, and nothing has come to use the mount point.
 fn try_mount(machine: &Machine, view: &View, control: &Control) -> Result<()> {
     if mount::is_mounted(&view.record)? {
         return Ok(());
     }
-    let (begun, engine) = (Instant::now(), machine.path("engine"));
-    while let Err(e) = output("40", &["bash", &engine.to_string_lossy(), "try_mount"]) {
+    let begun = Instant::now();
+    while let Err(e) = reach_server(machine, view) {
         if begun.elapsed() > REACH_IN {
-            let advice = view.record.address.map_or(
-                "",
-                |_| ", for which the network must accept a further MAC address",
-            );
-            return Err(e).context(format!("it cannot mount {}{advice}", view.record.what()));
+            return Err(e);
         }
         control.pause()?;
     }
