@@ -136,8 +136,12 @@ fn plan(record: &Record, answers: &BTreeMap<u32, Answer>) -> Vec<String> {
     }
     lines.extend(notes(answers));
     if record.source.is_none() {
+        let rights = match record.is_for_claims() {
+            true => "root of each node is root",
+            false => "root is nobody, the server's groups decide",
+        };
         lines.push(format!(
-            "in {}, root is nobody, the server's groups decide, and inotify, sockets and named pipes work only within a node",
+            "in {}, {rights}, and inotify, sockets and named pipes work only within a node",
             record.mount
         ));
     }

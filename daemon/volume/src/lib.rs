@@ -465,6 +465,11 @@ impl Record {
         }
     }
 
+    /// Whether it has the claims of pods, whose root changes owners, and whose groups the server does not know.
+    pub fn is_for_claims(&self) -> bool {
+        self.name == "pod-claims"
+    }
+
     /// What the nodes mount.
     pub fn what(&self) -> String {
         let served = self.address.map(|address| format!("{address}:/"));

@@ -15,7 +15,7 @@ use rustix::fs::{
 use unum_volume::Record;
 
 use crate::job::Control;
-use crate::machine::{Machine, output};
+use crate::machine::{Machine, new_mode, output};
 use crate::survey::{ACLS, NOT_COPIED, Survey, now_s};
 use crate::{mount, quota};
 
@@ -116,10 +116,7 @@ pub fn copy_in(
         "the copying was interrupted"
     );
     if !from.exists() {
-        // Root cannot make directories over NFS, except for the claims of pods.
-        let is_for_root = record.name == "pod-claims";
-        let mode = if is_for_root { 0o755 } else { 0o1777 };
-        fs::set_permissions(to, Permissions::from_mode(mode))?;
+        fs::set_permissions(to, Permissions::from_mode(new_mode(record)))?;
         return Ok(Vec::new());
     }
     mount::must_be_free(&record.from)?;

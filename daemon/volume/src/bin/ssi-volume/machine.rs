@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use unum_volume::{DIRECTORY, Replica, SiteRole, View, replace};
+use unum_volume::{DIRECTORY, Record, Replica, SiteRole, View, replace};
 
 const UNITS: &str = "/etc/systemd/system";
 /// With a short `timeo`, a client soon gives up the connection to a dead server. Its requests never fail.
@@ -18,6 +18,15 @@ const OPTIONS: &str = "vers=4.2,hard,timeo=50,retry=0";
 pub fn usable_kib(bytes: u64) -> u64 {
     let kib = bytes / 1024;
     (kib - kib / 32768).saturating_sub(1024)
+}
+
+/// The mode of a volume whose directory did not exist. Root cannot make directories over NFS, except for the claims of pods.
+pub fn new_mode(record: &Record) -> u32 {
+    if record.is_for_claims() {
+        0o755
+    } else {
+        0o1777
+    }
 }
 
 /// Runs a program for at most so many seconds, or without a limit for 0.
@@ -96,6 +105,10 @@ impl Machine {
         let members = view.members.values().filter(|member| member.0.is_ipv4());
         let mut options = vec![source.map_or(OPTIONS, |source| &source.options)];
         options.extend(record.options.iter().map(String::as_str));
+        let (squash, manage_gids) = match record.is_for_claims() {
+            true => ("no_root_squash", "n"),
+            false => ("root_squash", "y"),
+        };
         let settings = [
             ("AGENT", "/usr/libexec/ssi-volume".into()),
             ("NAME", self.name.clone()),
@@ -108,6 +121,9 @@ impl Machine {
                 source.map_or("nfs", |source| &source.fs_type).into(),
             ),
             ("OPTIONS", options.join(",")),
+            ("SQUASH", squash.into()),
+            ("MANAGE_GIDS", manage_gids.into()),
+            ("NEW_MODE", format!("{:o}", new_mode(record))),
             ("CLIENT", format!("unum-{}-{}", view.cluster, view.own)),
             ("FORMAT", record.format.to_string()),
             ("USABLE_KIB", usable_kib(record.bytes).to_string()),
