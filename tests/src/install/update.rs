@@ -346,8 +346,8 @@ fn rolling(cluster: &Cluster) -> Result<()> {
         }
         if versions.values().any(|version| *version == Version::Old) {
             eventually(SOON, || {
-                let right =
-                    is_under_way(cluster, on)? == (HAS_NEW_FORMAT && version == Version::New);
+                // A node of the last release also hears of the later format from the others.
+                let right = is_under_way(cluster, on)? == HAS_NEW_FORMAT;
                 Ok((!right).then(|| format!("{on} does not know what the others run")))
             })?;
         }
