@@ -123,10 +123,30 @@ impl Step<'_> {
                 .iter()
                 .filter(|pod| roles.contains(&self.role(pod))),
         );
-        // The other pods with its claims will leave a drained node too.
-        room.claims
-            .retain(|_, node| !self.world.draining.contains(node));
+        // The other pods with its claims will leave a drained node too, if they can.
+        let own = self
+            .world
+            .exclusive_claims(self.name, &self.revision.template);
+        room.claims.retain(|claim, node| {
+            !self.world.draining.contains(node) || own.contains(claim) && self.is_held_back(claim)
+        });
         room.choose(self.revision)
+    }
+
+    /// Whether another Deployment has a pod with this claim that fits on no other node.
+    fn is_held_back(&self, claim: &String) -> bool {
+        let others = self
+            .world
+            .replicas()
+            .filter(|one| one.deployment != self.name && !one.pod.is_leaving);
+        others
+            .filter(|one| one.pod.claims.contains(claim))
+            .any(|one| {
+                let mut room = Room::with(self.world, one.deployment, []);
+                room.claims.clear();
+                one.revision
+                    .is_some_and(|revision| room.choose(revision).is_err())
+            })
     }
 
     /// Never runs two revisions at once, or more pods than replicas.

@@ -388,6 +388,18 @@ fn one_node_at_a_time_has_a_claim() {
     settle(&mut world, is_safe);
     assert_eq!(spread(&world, "second"), [2, 0, 0]);
     assert_eq!(spread(&after_drain(world.clone()), "second"), [0, 2, 0]);
+    // Another Deployment with the claim can only run on this node.
+    let mut tied = world.clone();
+    let body =
+        bodies(&text.replace("zone: distributed-cluster", "kubernetes.io/hostname: n1")).remove(0);
+    let revision = Revision {
+        hash: "tied".into(),
+        template: deployment::template(&body).unwrap(),
+        ..Revision::default()
+    };
+    put(&mut tied, Kind::Deployment, "tied", body, vec![revision]);
+    replan(&mut tied, "tied", 0);
+    assert_eq!(spread(&after_drain(tied), "second"), [2, 0, 0]);
     world.draining.insert(1);
     settle(&mut world, is_safe);
     kill(&mut world, 2);
