@@ -8,6 +8,7 @@ pub mod data;
 pub mod deployment;
 mod fields;
 pub mod ingress;
+mod kustomization;
 pub mod names;
 mod probe;
 pub mod quantity;
@@ -214,22 +215,6 @@ fn put_into(namespace: Option<&str>, kind: Kind, body: &mut Value) -> Checked {
     Ok(())
 }
 
-/// The files of a Kustomization that only lists some beside it, and so changes none of them.
-pub fn listed_files(bytes: &[u8]) -> Option<Vec<String>> {
-    let [Document { body, .. }] = &yaml::documents(bytes).ok()?[..] else {
-        return None;
-    };
-    let all: Vec<String> = typed(&body["resources"]).ok()?;
-    let is_near =
-        |name: &String| name.contains(".y") && !name.trim_start_matches("./").contains('/');
-    let is_idle = |(field, value): (&String, &Value)| match field.as_str() {
-        "kind" => value == "Kustomization",
-        "apiVersion" | "resources" => true,
-        _ => fields::is_empty(value),
-    };
-    (all.iter().all(is_near) && body.as_object()?.iter().all(is_idle)).then_some(all)
-}
-
 /// Whether a file is for another program.
 pub fn is_foreign(bytes: &[u8]) -> bool {
     let is_bare = |one: &Document| one.body["kind"].is_null() && one.body["apiVersion"].is_null();
@@ -369,7 +354,7 @@ impl Found {
 
     fn of(bytes: &[u8]) -> Self {
         let mut found = Self::default();
-        found.read("f", bytes, None);
+        found.read_file("f", bytes, None, &|_| Ok(Vec::new()));
         found
     }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::manifest::{Fault, Found, MAX_BYTES, is_foreign, listed_files};
+use crate::manifest::{Fault, Found, MAX_BYTES, is_foreign};
 use crate::state::daemon::{Exit, Fail};
 
 const MAX_MESSAGES: usize = 20;
@@ -27,6 +27,20 @@ fn contents(path: &Path) -> io::Result<Vec<u8>> {
     from.take(MAX_BYTES as u64 + 1)
         .read_to_end(&mut bytes)
         .map(|_| bytes)
+}
+
+/// Reads a file that a Kustomization names. Like kustomize, it stays in its directory: a ConfigMap would show any file to all users.
+fn listed(kustomization: &Path, name: &str) -> io::Result<Vec<u8>> {
+    let top = kustomization.with_file_name(".").canonicalize()?;
+    match top.join(name).canonicalize() {
+        Ok(file) if kustomization != "-" && file.starts_with(top) && file.is_file() => {
+            contents(&file)
+        }
+        Err(e) if !name.contains(':') => Err(e),
+        _ => Err(io::Error::other(
+            "it is no file in the directory of the Kustomization: apply the output of `kustomize build`",
+        )),
+    }
 }
 
 fn files_of(path: &Path) -> io::Result<Vec<PathBuf>> {
@@ -58,19 +72,14 @@ pub fn read(paths: &[PathBuf], namespace: Option<&str>) -> Result<Found> {
     for path in paths {
         let mut own = KUSTOMIZATIONS.iter().map(|name| path.join(name));
         let path = &own.find(|file| file.exists()).unwrap_or(path.clone());
-        let files = if path.is_dir() {
-            files_of(path).with_context(|| unreadable(path))?
-        } else {
-            let bytes = load(path)?;
-            let Some(names) = listed_files(&bytes).filter(|_| path != Path::new("-")) else {
-                found.read(&path.to_string_lossy(), &bytes, namespace);
-                continue;
-            };
-            Vec::from_iter(names.iter().map(|name| path.with_file_name(name)))
-        };
-        for file in files {
+        if !path.is_dir() {
+            let (name, bytes) = (path.to_string_lossy(), load(path)?);
+            found.read_file(&name, &bytes, namespace, &|name| listed(path, name));
+            continue;
+        }
+        for file in files_of(path).with_context(|| unreadable(path))? {
             let (name, bytes) = (file.to_string_lossy(), load(&file)?);
-            if path.is_dir() && is_foreign(&bytes) {
+            if is_foreign(&bytes) {
                 skipped.push(format!(
                     "{name}: is skipped: it has no kind and no apiVersion"
                 ));
@@ -135,6 +144,10 @@ fn a_directory_gives_what_its_kustomization_lists() {
     assert_eq!(list("resources: [a.yaml]\ncomponents:"), Some((2, 0)));
     assert_eq!(list("resources: [a.yaml, absent.yaml]"), None);
     assert_eq!(list("resources: [a.yaml, kustomization.yaml]"), None);
-    assert_eq!(list("namePrefix: a"), None);
+    assert_eq!(list("nameSuffix: a"), None);
+    std::os::unix::fs::symlink("/etc/passwd", top.join("link")).unwrap();
+    let generator = "kind: Kustomization\nconfigMapGenerator:\n- name: a\n  files: ";
+    let generated = |name| with("kustomization.yaml", &format!("{generator}[{name}]"));
+    assert!(generated("b.yaml").is_ok() && generated("link").is_err());
     fs::remove_dir_all(&top).unwrap();
 }

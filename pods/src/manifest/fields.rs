@@ -228,7 +228,7 @@ impl Walk {
 pub fn filter(kind: Kind, body: &mut Value) -> Result<Vec<Fault>, Vec<Fault>> {
     let mut walk = Walk::new(kind);
     walk.object(&kind.to_string(), "", body);
-    if let Some(last) = walk.faults.get_mut(MAX_FAULTS) {
+    if let Some(last) = walk.faults.last_mut() {
         last.text += UNCHECKED;
     }
     if walk.faults.is_empty() {

@@ -36,7 +36,6 @@ fn a_hint_gets_a_warning_and_a_protection_is_refused() {
     let token = Found::of(b"{kind: Secret, type: kubernetes.io/service-account-token}");
     assert!(token.warnings[0].contains("no token"));
     assert!(refusal("kind: NetworkPolicy").contains("is not supported"));
-    assert_eq!(listed_files(b"{resources: [a.yaml], namespace: a}"), None);
     assert!(refusal("{resources: [a.yaml], namespace: a}").contains("kustomize build"));
     let many = String::from_iter((0..30).map(|at| format!("\nfield{at}: 1")));
     assert!(refusal(&format!("kind: Secret{many}")).ends_with("is not checked"));
