@@ -6,6 +6,7 @@
 pub mod claims;
 mod container;
 mod files;
+mod lacking;
 pub mod order;
 mod probe;
 pub mod run;

@@ -55,6 +55,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("older", meaning::older),
         Test::new("registry", meaning::registry),
         Test::new("names", meaning::names),
+        Test::new("starts", meaning::starts),
+        Test::new("half", meaning::half),
         Test::new("storage", meaning::storage),
         Test::new("probes", meaning::probes),
         Test::new("ingress", shop::ingress),

@@ -177,8 +177,10 @@ impl Pods {
             format!("TimeoutStopSec={}", local.grace().as_secs() + SOON),
             format!("ExecStopPost={PROGRAM} remove-pod {name}"),
         );
+        // podman would run the HEALTHCHECK of an image, which Kubernetes ignores.
+        let no_timers = "Environment=DISABLE_HC_SYSTEMD=true";
         Place(name).unit().start(
-            &[&time, &cleanup, "OOMPolicy=continue"],
+            &[&time, &cleanup, no_timers, "OOMPolicy=continue"],
             &[
                 PROGRAM,
                 "--socket",

@@ -88,6 +88,13 @@ fn inspect(name: &str) -> Result<Option<Image>> {
     }))
 }
 
+/// The `ENTRYPOINT` and the `CMD`.
+pub fn program(id: Hash) -> Result<[Option<Vec<String>>; 2]> {
+    let format = "--format=[{{json .Config.Entrypoint}},{{json .Config.Cmd}}]";
+    let said = run(SOON, &["podman", "image", "inspect", format, &tag(id)])?;
+    Ok(serde_json::from_str(&said)?)
+}
+
 pub fn pull(name: &str) -> Result<Image> {
     let name = qualified(name);
     run(

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Watches a container, and starts it again.
+//! Starts a container, watches it, and starts it again.
 
 use std::fs;
 use std::os::fd::OwnedFd;
@@ -10,17 +10,19 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use k8s_openapi::api::core::v1::PodSpec;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::Deserialize;
 use unum_api::pods::SLICES;
 
-use super::Place;
 use super::probe::{Prober, Target};
+use super::{Place, lacking, scratch};
 use crate::machine::{self, SOON, make_dir};
 
 pub const TICK: Duration = Duration::from_millis(500);
 pub const RUNNING: &str = "Running";
+pub const NOT_RUN: &str = "RunContainerError";
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 
@@ -77,12 +79,24 @@ fn ends_within(process: Option<&OwnedFd>, time: Duration) -> bool {
     })
 }
 
+/// How a run of a container has ended.
+enum Outcome {
+    /// It is an init container, and has done its work.
+    Complete,
+    Ended(String),
+    NotStarted(String),
+}
+
 pub struct Keeper<'a> {
     pub place: Place<'a>,
+    pub pod: &'a PodSpec,
+    pub is_init: bool,
     pub target: Target<'a>,
     pub grace: Duration,
     pub state: &'a Mutex<State>,
     pub end: End<'a>,
+    /// Whether a ConfigMap or Secret has other values for its variables now. podman cannot give it those.
+    pub is_outdated: &'a dyn Fn() -> bool,
 }
 
 impl Keeper<'_> {
@@ -167,6 +181,9 @@ impl Keeper<'_> {
             if self.end.has_come() {
                 return Some("was stopped".into());
             }
+            if self.is_init {
+                continue;
+            }
             let mut ready = verdict(&mut startup);
             if let Some(Err(why)) = ready {
                 return Some(format!("failed its startupProbe: {why}"));
@@ -187,11 +204,41 @@ impl Keeper<'_> {
         None
     }
 
-    /// Returns how it has ended.
-    fn run_once(&self, is_first: bool) -> Result<String> {
+    fn start(&self) -> Result<()> {
+        let Target {
+            name, container, ..
+        } = &self.target;
+        lacking::make_sub_paths(self.place, self.pod, container)?;
+        // A volume may still provide the directory.
+        if let Some(path) = &container.working_dir {
+            lacking::make_working_dir(name, path).unwrap_or_else(|e| eprintln!("{e:#}"));
+        }
+        machine::run(SOON, &["podman", "start", name]).map(drop)
+    }
+
+    fn logs(&self) -> String {
+        let name = &self.target.container.name;
+        format!("see `ssictl logs {} {name}`", self.place.0)
+    }
+
+    fn run_once(&self, is_first: bool) -> Result<Outcome> {
         if !is_first {
-            machine::run(SOON, &["podman", "start", &self.target.name])?;
+            scratch::reset(&self.target.name).unwrap_or_else(|e| eprintln!("{e:#}"));
             held(self.state).restarts += 1;
+        }
+        if let Err(e) = self.start() {
+            let why = format!("{e:#}");
+            // The pod itself is broken if podman cannot start its network, or has lost the container.
+            if why.contains("starting some containers") || self.inspect().is_err() {
+                return Err(e);
+            }
+            let cause = why.split_once("\": ").map_or(&*why, |parts| parts.1);
+            return Ok(Outcome::NotStarted(format!("cannot start: {cause}")));
+        }
+        if self.is_init {
+            let (name, mut state) = (&self.target.container.name, held(self.state));
+            state.phase = "Init";
+            state.why = format!("its init container {name} runs: {}", self.logs());
         }
         let begun = self.inspect()?;
         let (main, monitor) = (process(begun.pid), begun.conmon_pid.and_then(process));
@@ -203,41 +250,44 @@ impl Keeper<'_> {
         }
         // It cleans up, and would stop a pod that is started meanwhile.
         ends_within(monitor.as_ref(), Duration::from_mins(1));
-        let ended = |how: Inspected| match how.is_out_of_memory {
-            true => "was OOMKilled: raise resources.limits.memory".into(),
-            false => format!(
-                "exited with code {}: see `ssictl logs {} {}`",
-                how.exit_code, self.place.0, self.target.container.name
-            ),
-        };
-        stopped.map_or_else(|| self.inspect().map(ended), Ok)
+        if let Some(how) = stopped {
+            return Ok(Outcome::Ended(how));
+        }
+        let how = self.inspect()?;
+        Ok(match how.exit_code {
+            0 if self.is_init => Outcome::Complete,
+            _ if how.is_out_of_memory => {
+                Outcome::Ended("was OOMKilled: raise resources.limits.memory".into())
+            }
+            code => Outcome::Ended(format!("exited with code {code}: {}", self.logs())),
+        })
     }
 
-    /// Until the end, or until podman fails.
-    pub fn keep(&self) -> Result<()> {
+    /// Until the end, until podman fails, until it is outdated and does not run, or until it is complete. Returns whether it is.
+    pub fn keep(&self) -> Result<bool> {
         let (mut pause, mut is_first) = (Duration::ZERO, true);
-        while is_first || !self.end.has_come() {
-            let (begun, how) = (
-                Instant::now(),
-                self.run_once(std::mem::take(&mut is_first))?,
-            );
+        while !self.end.has_come() && !(self.is_outdated)() {
+            let begun = Instant::now();
+            let outcome = self.run_once(std::mem::take(&mut is_first))?;
             if begun.elapsed() > 2 * LONGEST_PAUSE {
                 pause = Duration::ZERO;
             }
+            let (phase, how) = match outcome {
+                Outcome::Complete => return Ok(true),
+                Outcome::Ended(how) | Outcome::NotStarted(how) if self.is_init => {
+                    ("Init:Error", how)
+                }
+                Outcome::NotStarted(how) => (NOT_RUN, how),
+                Outcome::Ended(how) if pause.is_zero() => ("Error", how),
+                Outcome::Ended(how) => ("CrashLoopBackOff", how),
+            };
             {
                 let mut state = held(self.state);
-                (state.phase, state.why) = (
-                    if pause.is_zero() {
-                        "Error"
-                    } else {
-                        "CrashLoopBackOff"
-                    },
-                    format!("{} {how}", self.target.container.name),
-                );
+                (state.phase, state.why) = (phase, format!("{} {how}", self.target.container.name));
                 eprintln!("{}", state.why);
             }
-            self.end.back_off(&mut pause, || false);
+            self.end.back_off(&mut pause, self.is_outdated);
         }
-        Ok(())
+        Ok(false)
     }
 }

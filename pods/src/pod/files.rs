@@ -6,13 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io::Read;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, chown, fchown};
+use std::os::unix::fs::{FileExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Volume;
-use rustix::fs::{Mode, OFlags, mkdirat, openat};
-use rustix::io::Errno;
 
 use super::order::Order;
 use super::{Place, scratch};
@@ -54,25 +52,6 @@ fn give(path: &Path, mode: u32, group: Option<u32>) -> Result<()> {
     Ok(fs::set_permissions(path, Permissions::from_mode(mode))?)
 }
 
-/// A container may leave links in the volume, even meanwhile, so none is followed.
-fn make_below(top: &Path, below: &str) -> Result<()> {
-    let (about, mut parent) = (top.metadata()?, File::open(top)?);
-    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    for part in Path::new(below) {
-        let made = mkdirat(&parent, part, Mode::RWXU);
-        parent = match (openat(&parent, part, flags, Mode::empty()), made) {
-            (Ok(directory), _) => directory.into(),
-            (_, Err(Errno::EXIST)) => break,
-            (Err(e), _) => return Err(made.err().unwrap_or(e).into()),
-        };
-        if made.is_ok() {
-            fchown(&parent, None, Some(about.gid()))?;
-            parent.set_permissions(about.permissions())?;
-        }
-    }
-    Ok(())
-}
-
 /// Before the containers exist.
 pub fn prepare(place: Place, order: &Order) -> Result<()> {
     let template = &order.revision.template;
@@ -107,16 +86,6 @@ pub fn prepare(place: Place, order: &Order) -> Result<()> {
                 order.node_name
             ),
             Some(_) => {}
-        }
-        let mounts = template
-            .all_containers()
-            .flat_map(|(_, one)| one.volume_mounts.iter().flatten());
-        for below in mounts
-            .filter(|mount| mount.name == volume.name && !is_data)
-            .filter_map(|mount| mount.sub_path.as_ref())
-        {
-            make_below(&path, below)
-                .with_context(|| format!("cannot create {below} in {}", path.display()))?;
         }
     }
     Ok(())
@@ -185,6 +154,26 @@ fn write_hosts(place: Place, order: &Order, ip: Ipv4Addr) -> Result<()> {
     Ok(fs::write(record, ours)?)
 }
 
+/// The paths in a volume on which a container has another one. That mount would go with the file.
+fn mount_points<'a>(order: &'a Order, volume: &Volume) -> BTreeSet<&'a Path> {
+    let mut all = BTreeSet::new();
+    for mounts in order
+        .revision
+        .template
+        .all_containers()
+        .filter_map(|one| one.1.volume_mounts.as_ref())
+    {
+        for own in mounts.iter().filter(|one| one.name == volume.name) {
+            all.extend(mounts.iter().filter_map(|one| {
+                Path::new(&one.mount_path)
+                    .strip_prefix(&own.mount_path)
+                    .ok()
+            }));
+        }
+    }
+    all
+}
+
 fn write_data(place: Place, order: &Order, volume: &Volume) -> Result<()> {
     let Some((from, items, mode)) = Reference::of_volume(volume) else {
         return Ok(());
@@ -205,9 +194,11 @@ fn write_data(place: Place, order: &Order, volume: &Volume) -> Result<()> {
             (order.value(&from, &item.key)?, item.mode.unwrap_or(mode)),
         );
     }
+    let covered = mount_points(order, volume);
     for (name, (bytes, mode)) in files {
-        let (path, new) = (top.join(name), top.with_added_extension("new"));
+        let (path, new) = (top.join(&name), top.with_added_extension("new"));
         match bytes {
+            _ if covered.contains(Path::new(&name)) && path.exists() => {}
             None => drop(fs::remove_file(path)),
             Some(bytes) if fs::read(&path).is_ok_and(|old| old == bytes) => {}
             Some(bytes) => {
@@ -232,26 +223,4 @@ pub fn refresh(place: Place, order: &Order, ip: Ipv4Addr) -> Result<()> {
     Vec::from_iter(all.map(|volume| write_data(place, order, volume)))
         .into_iter()
         .collect()
-}
-
-#[test]
-fn no_link_is_followed_while_a_container_swaps_it_in() {
-    let top =
-        make_dir(std::env::temp_dir().join(format!("ssi-pods-{}", fastrand::u64(..)))).unwrap();
-    let [volume, other] = ["volume", "other"].map(|name| make_dir(top.join(name)).unwrap());
-    give(&volume, 0o777, None).unwrap();
-    let (a, b) = (volume.join("a"), volume.join("b"));
-    make_below(&volume, "a/c").unwrap();
-    assert_eq!(a.join("c").metadata().unwrap().mode() & 0o777, 0o777);
-    std::os::unix::fs::symlink(&other, &b).unwrap();
-    let (here, exchange) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
-    std::thread::scope(|scope| {
-        let maker =
-            scope.spawn(|| (0..3000).for_each(|at| drop(make_below(&volume, &format!("a/{at}")))));
-        while !maker.is_finished() {
-            rustix::fs::renameat_with(here, &a, here, &b, exchange).unwrap();
-        }
-    });
-    assert_eq!(names_in(&other).count(), 0);
-    fs::remove_dir_all(top).unwrap();
 }

@@ -6,15 +6,15 @@ use std::fs::{self, Permissions};
 use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail};
-use k8s_openapi::api::core::v1::PodSpec;
+use anyhow::{Context, Result, bail};
+use k8s_openapi::api::core::v1::{Container, PodSpec};
 
-use super::container::{End, Keeper, RUNNING, State, TICK, held};
+use super::container::{End, Keeper, NOT_RUN, RUNNING, State, TICK, held};
 use super::order::Order;
 use super::probe::{self, Target};
 use super::scratch::Quota;
@@ -26,10 +26,11 @@ use crate::state::records::{Status, encode};
 
 pub const CREATING: &str = "ContainerCreating";
 const NO_CLAIM: &str = "FailedMount";
-/// So long a start may go on when the pod is to end. An init container may wait for ever.
+const NOT_PREPARED: &str = "CreateContainerConfigError";
+/// So long its creation may go on when the pod is to end. An image may be large.
 const FINISH_IN: Duration = Duration::from_secs(30);
 /// The file that tells the next run of a pod why the last one has ended.
-const EVICTED: &str = "evicted";
+const LAST_END: &str = "evicted";
 /// Between two looks at the size of its files, or for the volume of its claims.
 const LOOK_AGAIN: Duration = Duration::from_secs(20);
 /// The statuses of all pods of a node must fit into a value.
@@ -104,27 +105,33 @@ fn subnet() -> Result<Ipv4Addr> {
         .context("the network has no IPv4 subnet")
 }
 
+/// Why a pod has not started, after the phase for that.
+type Failure = (&'static str, anyhow::Error);
+
 struct Pod {
     name: String,
     order: Mutex<Order>,
-    /// Set once it has started.
+    /// Its address, once podman has it. Its files follow the order from then on, because an init container may wait for a name.
+    created: OnceLock<Ipv4Addr>,
+    /// How many of its init containers are complete.
+    initialized: AtomicUsize,
+    /// Its address, once all are.
     ip: OnceLock<Ipv4Addr>,
     containers: Vec<Mutex<State>>,
-    must_end: Arc<AtomicBool>,
+    must_end: AtomicBool,
+    /// Whether it ends only to start again with other variables.
+    must_renew: AtomicBool,
+    earlier_restarts: u32,
 }
 
 impl Pod {
     fn say(&self, phase: &'static str, why: String) {
-        *held(&self.containers[0]) = State {
-            phase,
-            why,
-            ..State::default()
-        };
+        let mut state = held(&self.containers[0]);
+        (state.phase, state.why) = (phase, why);
     }
 
-    /// Fails with the phase for that.
-    fn start(&self, daemon: &Daemon) -> Result<Ipv4Addr, (&'static str, anyhow::Error)> {
-        let (place, order) = (Place(&self.name), held(&self.order).clone());
+    fn create(&self, daemon: &Daemon) -> Result<(Ipv4Addr, Order), Failure> {
+        let order = held(&self.order).clone();
         let ip = Ipv4Addr::from(
             subnet().map_err(|e| ("NetworkError", e))?.to_bits() + u32::from(order.index),
         );
@@ -137,34 +144,28 @@ impl Pod {
         // The images may have taken minutes.
         let mut order = held(&self.order).clone();
         claims::bind(daemon, &mut order).map_err(|e| (NO_CLAIM, e))?;
+        self.play(&order, ip).map(|()| (ip, order))
+    }
+
+    /// Has podman make the pod anew, and start only its network. podman would give up all containers if one cannot start.
+    fn play(&self, order: &Order, ip: Ipv4Addr) -> Result<(), Failure> {
+        let place = Place(&self.name);
         let prepare = || {
-            probe::must_have_curl(&order)?;
+            probe::must_have_curl(order)?;
             make_dir(place.lib())?;
-            files::prepare(place, &order)?;
-            files::refresh(place, &order, ip)?;
-            spec::for_podman(place, &order, ip)
+            files::prepare(place, order)?;
+            files::refresh(place, order, ip)?;
+            spec::for_podman(place, order, ip)
         };
-        let mut manifest = prepare().map_err(|e| ("CreateContainerConfigError", e))?;
-        let logs = order
-            .revision
-            .template
-            .spec
-            .init_containers
-            .iter()
-            .flatten()
-            .map(|one| format!("`ssictl logs {} {}`", self.name, one.name));
-        let logs = Vec::from_iter(logs).join(", ");
-        match logs.is_empty() {
-            true => self.say(CREATING, "podman starts it".into()),
-            false => self.say("Init", format!("its init containers run: see {logs}")),
-        }
+        let mut manifest = prepare().map_err(|e| (NOT_PREPARED, e))?;
+        self.say(CREATING, "podman starts it".into());
         let secret_name = format!("unum-{}", self.name);
         let secret = spec::shield_texts(&mut manifest, &secret_name);
         let documents =
             Vec::from_iter(secret.iter().chain([&manifest]).map(as_yaml_flow)).join("\n---\n");
         let module = format!(
             "--module={}",
-            settings().map_err(|e| ("RunContainerError", e))?.display()
+            settings().map_err(|e| (NOT_RUN, e))?.display()
         );
         let network = format!(
             "--network={NETWORK}:ip={ip},mac=02:75:6e:75:6d:{0:02x},host_interface_name=unump{0}",
@@ -178,6 +179,7 @@ impl Pod {
             "--quiet",
             "--replace",
             "--build=false",
+            "--start=false",
             "--no-hosts",
             "--log-driver=journald",
             &network,
@@ -185,6 +187,19 @@ impl Pod {
         ];
         // Somebody may have pruned the network.
         let played = machine::feed(HOUR, &play, &documents)
+            .and_then(|_| {
+                machine::run(
+                    SOON,
+                    &[
+                        "podman",
+                        "pod",
+                        "inspect",
+                        "--format={{.InfraContainerID}}",
+                        &self.name,
+                    ],
+                )
+            })
+            .and_then(|infra| machine::run(SOON, &["podman", "start", &infra]))
             .inspect_err(|_| drop(fs::remove_file(Path::new(RUN).join("subnet"))));
         if secret.is_some() {
             drop(machine::run(
@@ -192,15 +207,7 @@ impl Pod {
                 &["podman", "secret", "rm", "--ignore", &secret_name],
             ));
         }
-        played
-            .map(|_| ip)
-            .map_err(|e| match e.to_string().split_once("exited with code") {
-                Some((_, code)) if !logs.is_empty() => (
-                    "Init:Error",
-                    anyhow!("an init container exited with code{code}: see {logs}"),
-                ),
-                _ => ("RunContainerError", e),
-            })
+        played.map(drop).map_err(|e| (NOT_RUN, e))
     }
 
     fn keep(&self, daemon: &Daemon) {
@@ -210,10 +217,10 @@ impl Pod {
             Duration::from_secs(5),
         );
         self.say(CREATING, "its node gets the network and the images".into());
-        let ip = loop {
+        let (ip, started) = loop {
             let tried = held(&self.order).data.clone();
-            match self.start(daemon) {
-                Ok(ip) => break *self.ip.get_or_init(|| ip),
+            match self.create(daemon) {
+                Ok((ip, order)) => break (*self.created.get_or_init(|| ip), order),
                 Err((phase, e)) => {
                     eprintln!("{e:#}");
                     self.say(phase, format!("{e:#}"));
@@ -227,34 +234,81 @@ impl Pod {
                 return;
             }
         };
-        self.say(
-            CREATING,
-            fs::read_to_string(place.run().join(EVICTED)).unwrap_or_default(),
-        );
-        let template = held(&self.order).revision.template.clone();
-        // The agent then starts the whole pod again.
-        let give_up = |e: anyhow::Error| {
-            eprintln!("{e:#}");
-            self.must_end.store(true, Ordering::Relaxed);
-        };
+        let spec = &started.revision.template.spec;
+        let last_end = fs::read_to_string(place.run().join(LAST_END)).unwrap_or_default();
         thread::scope(|scope| {
-            for (container, state) in template.spec.containers.iter().zip(&self.containers) {
-                let target = Target {
-                    name: place.container(&container.name),
-                    container,
-                    ip,
-                };
-                let keeper = Keeper {
-                    place,
-                    target,
-                    grace: template.grace(),
-                    state,
-                    end: End(&self.must_end),
-                };
-                scope.spawn(move || keeper.keep().unwrap_or_else(give_up));
+            scope.spawn(|| {
+                self.hold_to_quotas(spec)
+                    .unwrap_or_else(|e| self.give_up(&e))
+            });
+            let first = spec.init_containers.iter().flatten();
+            for container in first.skip(self.initialized.load(Ordering::Relaxed)) {
+                if !self.keep_one(&started, ip, container, None) {
+                    return;
+                }
+                self.initialized.fetch_add(1, Ordering::Relaxed);
             }
-            self.hold_to_quotas(&template.spec).unwrap_or_else(give_up);
+            held(&self.containers[0]).restarts = 0;
+            self.say(CREATING, last_end);
+            self.ip.get_or_init(|| ip);
+            for (container, state) in spec.containers.iter().zip(&self.containers) {
+                scope.spawn(|| self.keep_one(&started, ip, container, Some(state)));
+            }
         });
+    }
+
+    /// The agent then starts the whole pod again.
+    fn give_up(&self, why: &anyhow::Error) {
+        eprintln!("{why:#}");
+        self.must_end.store(true, Ordering::Relaxed);
+    }
+
+    /// An init container has no `state` of its own. Returns whether it is complete; else the pod ends.
+    fn keep_one(
+        &self,
+        started: &Order,
+        ip: Ipv4Addr,
+        container: &Container,
+        state: Option<&Mutex<State>>,
+    ) -> bool {
+        let (place, template) = (Place(&self.name), &started.revision.template);
+        let is_outdated = || {
+            let data = held(&self.order).data.clone();
+            let of = |order: &Order| spec::environment(place, order, ip, container).ok();
+            data != started.data
+                && of(&Order {
+                    data,
+                    ..started.clone()
+                })
+                .is_some_and(|now| Some(now) != of(started))
+        };
+        let keeper = Keeper {
+            place,
+            pod: &template.spec,
+            is_init: state.is_none(),
+            target: Target {
+                name: place.container(&container.name),
+                container,
+                ip,
+            },
+            grace: template.grace(),
+            state: state.unwrap_or(&self.containers[0]),
+            end: End(&self.must_end),
+            is_outdated: &is_outdated,
+        };
+        let is_complete = keeper
+            .keep()
+            .inspect_err(|e| self.give_up(e))
+            .unwrap_or(false);
+        // Unless the pod ends anyway, the container is outdated.
+        if !is_complete && !self.must_end.swap(true, Ordering::Relaxed) {
+            self.must_renew.store(true, Ordering::Relaxed);
+            drop(fs::write(
+                place.run().join(LAST_END),
+                &held(keeper.state).why,
+            ));
+        }
+        is_complete
     }
 
     /// Fails when the pod has too much on the disk.
@@ -263,7 +317,7 @@ impl Pod {
         let all = Quota::all(place, spec)?;
         while !all.is_empty() && !end.has_come() {
             if let Some(why) = all.iter().find_map(Quota::excess) {
-                fs::write(place.run().join(EVICTED), &why)?;
+                fs::write(place.run().join(LAST_END), &why)?;
                 bail!(why);
             }
             end.back_off(&mut { LOOK_AGAIN }, || false);
@@ -317,7 +371,9 @@ impl Pod {
             is_ready: ready_since.is_some(),
             is_available: ready_since
                 .is_some_and(|since| since.elapsed() >= held(&self.order).min_ready),
-            restarts: all.iter().map(|state| state.restarts).sum(),
+            restarts: all
+                .iter()
+                .fold(self.earlier_restarts, |sum, state| sum + state.restarts),
             ..Status::default()
         }
     }
@@ -325,17 +381,46 @@ impl Pod {
     fn reread(&self) -> Result<()> {
         let (place, order) = (Place(&self.name), Order::read(Place(&self.name))?);
         self.must_end.fetch_or(order.must_end, Ordering::Relaxed);
-        *held(&self.order) = order.clone();
-        self.ip
+        *held(&self.order) = order;
+        self.created
             .get()
-            .map_or(Ok(()), |ip| files::refresh(place, &order, *ip))
+            .map_or(Ok(()), |ip| files::refresh(place, &held(&self.order), *ip))
     }
 }
 
 pub fn run(daemon: Daemon, place: Place) -> Result<()> {
-    let Some(order) = Order::read(place).ok().filter(|order| !order.must_end) else {
-        return place.remove();
-    };
+    let (is_stopped, mut earlier) = (Arc::new(AtomicBool::new(false)), None);
+    signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&is_stopped))?;
+    while let Some(order) = Order::read(place)
+        .ok()
+        .filter(|order| !order.must_end && !End(&is_stopped).has_come())
+    {
+        // The unit removes the pod when it has killed podman.
+        let Some(pod) = run_once(
+            daemon.clone(),
+            place,
+            order,
+            earlier.as_deref(),
+            End(&is_stopped),
+        ) else {
+            return Ok(());
+        };
+        if !pod.must_renew.load(Ordering::Relaxed) {
+            break;
+        }
+        earlier = Some(pod);
+    }
+    place.remove()
+}
+
+/// Returns the pod when its containers have ended; nothing if podman is still at work.
+fn run_once(
+    daemon: Daemon,
+    place: Place,
+    order: Order,
+    earlier: Option<&Pod>,
+    stop: End,
+) -> Option<Arc<Pod>> {
     let containers = order
         .revision
         .template
@@ -352,15 +437,22 @@ pub fn run(daemon: Daemon, place: Place) -> Result<()> {
     let pod = Arc::new(Pod {
         name: place.0.into(),
         order: Mutex::new(order),
+        created: OnceLock::new(),
+        initialized: earlier
+            .map_or(0, |pod| pod.initialized.load(Ordering::Relaxed))
+            .into(),
         ip: OnceLock::new(),
         containers,
-        must_end: Arc::default(),
+        must_end: AtomicBool::default(),
+        must_renew: AtomicBool::default(),
+        earlier_restarts: earlier.map_or(0, |pod| {
+            pod.status(&mut None).restarts + u32::from(pod.ip.get().is_some())
+        }),
     });
-    signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&pod.must_end))?;
     let kept = Arc::clone(&pod);
     let keeper = thread::spawn(move || kept.keep(&daemon));
     let (mut read, mut written, mut ready_since, mut wanted) = (None, None, None, Instant::now());
-    while !keeper.is_finished() && (pod.ip.get().is_some() || wanted.elapsed() < FINISH_IN) {
+    while !keeper.is_finished() && (pod.created.get().is_some() || wanted.elapsed() < FINISH_IN) {
         let stamp = Some((
             place
                 .run()
@@ -368,7 +460,7 @@ pub fn run(daemon: Daemon, place: Place) -> Result<()> {
                 .metadata()
                 .and_then(|about| about.modified())
                 .ok(),
-            pod.ip.get(),
+            pod.created.get(),
         ));
         if std::mem::replace(&mut read, stamp) != stamp {
             pod.reread().unwrap_or_else(|e| eprintln!("{e:#}"));
@@ -379,15 +471,10 @@ pub fn run(daemon: Daemon, place: Place) -> Result<()> {
                 .ok()
                 .map(|_| status);
         }
-        if !End(&pod.must_end).has_come() {
+        if !pod.must_end.fetch_or(stop.has_come(), Ordering::Relaxed) {
             wanted = Instant::now();
         }
         sleep(TICK);
     }
-    // Otherwise podman is still at work, and the unit removes the pod when it has killed that.
-    if keeper.is_finished() {
-        place.remove()
-    } else {
-        Ok(())
-    }
+    keeper.is_finished().then_some(pod)
 }

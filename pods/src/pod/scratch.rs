@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The limits on the files that end with a pod: those in its `emptyDir`s, and those that its containers write beside volumes.
+//! The files that end with a pod, and their limits: those in its `emptyDir`s, and those that its containers write beside volumes.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
+use serde::Deserialize;
 use unum_api::mounts;
 
 use super::Place;
@@ -56,6 +58,39 @@ pub fn unmount(place: Place) -> Result<()> {
     Ok(())
 }
 
+/// What a container writes beside its volumes. Only podman's default driver, overlay, has such directories.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Layer {
+    upper_dir: Option<PathBuf>,
+    /// While it is mounted.
+    merged_dir: Option<PathBuf>,
+}
+
+impl Layer {
+    fn of(container: &str) -> Result<Self> {
+        let format = "--format={{json .GraphDriver.Data}}";
+        let said = machine::run(SOON, &["podman", "container", "inspect", format, container])?;
+        Ok(serde_json::from_str::<Option<Self>>(&said)?.unwrap_or_default())
+    }
+}
+
+/// Gives a container that has ended the files of its image again. podman would keep those of its last run.
+pub fn reset(container: &str) -> Result<()> {
+    let Layer {
+        upper_dir: Some(top),
+        merged_dir: None,
+    } = Layer::of(container)?
+    else {
+        return Ok(());
+    };
+    for entry in fs::read_dir(top)? {
+        let path = entry?.path();
+        fs::remove_file(&path).or_else(|_| fs::remove_dir_all(path))?;
+    }
+    Ok(())
+}
+
 /// How much some directories may take together on the disk.
 pub struct Quota {
     what: String,
@@ -74,19 +109,9 @@ impl Quota {
             .sum::<Amount>()
             .disk_bytes;
         for one in pod.containers.iter().filter(|_| of_pod > 0) {
-            let layer = machine::run(
-                SOON,
-                &[
-                    "podman",
-                    "container",
-                    "inspect",
-                    "--format={{.GraphDriver.Data.UpperDir}}",
-                    &place.container(&one.name),
-                ],
-            )?;
             all.push(Self {
                 what: format!("the ephemeral-storage of {}", one.name),
-                directories: vec![layer.into()],
+                directories: Vec::from_iter(Layer::of(&place.container(&one.name))?.upper_dir),
                 bytes: Amount::limit(one)?.disk_bytes,
             });
         }

@@ -53,7 +53,7 @@ fn expand(mut text: &str, known: &Environment) -> Option<String> {
 }
 
 /// podman would let `envFrom` win, and drop its prefix.
-fn environment(
+pub fn environment(
     place: Place,
     order: &Order,
     ip: Ipv4Addr,
@@ -157,15 +157,29 @@ fn container(place: Place, order: &Order, ip: Ipv4Addr, said: &Container) -> Res
             ..VolumeMount::default()
         });
     }
+    let variables = environment(place, order, ip, said)?;
+    let [entrypoint, cmd] = match said.command.as_deref() {
+        Some([_, ..]) => [None, None],
+        _ => images::program(image.id)?,
+    };
+    // podman would also expand the variables of the image, and in the words of the image.
+    let expanded = |words: &Option<Vec<String>>, of_image: Option<Vec<String>>| {
+        let own = words.iter().flatten().map(|text| expand(text, &variables));
+        let own: Vec<_> = own
+            .collect::<Option<_>>()
+            .context("an argument is too long")?;
+        let all = Some(own).filter(|own| !own.is_empty()).or(of_image);
+        anyhow::Ok(all.map(|all| Vec::from_iter(all.iter().map(|text| text.replace('$', "$$")))))
+    };
     Ok(Container {
         name: said.name.clone(),
         image: Some(images::tag(image.id)),
         image_pull_policy: Some("Never".into()),
-        command: said.command.clone(),
-        args: said.args.clone(),
+        command: expanded(&said.command, entrypoint)?,
+        args: expanded(&said.args, cmd)?,
         working_dir: said.working_dir.clone(),
         env: Some(
-            environment(place, order, ip, said)?
+            variables
                 .into_iter()
                 .map(|(name, value)| EnvVar {
                     name,

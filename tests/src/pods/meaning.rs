@@ -136,6 +136,89 @@ pub(super) fn names(cluster: &Cluster) -> Result<()> {
     must_be_clean(cluster)
 }
 
+/// An init container that can run only once leaves a file for a `subPath`, and another waits for a Service that is applied later. The
+/// container needs directories that nobody has made, has a file mounted inside a ConfigMap, and crashes twice, the second time after a
+/// change of its variables.
+pub(super) fn starts(cluster: &Cluster) -> Result<()> {
+    sh(
+        cluster,
+        N1,
+        r#"printf '%s\n' 'FROM myapp' 'ENV OWN=image' 'HEALTHCHECK --interval=5s CMD touch /checked' \
+            'ENTRYPOINT ["sh", "-c", "echo $0 $$ >/not/there/stale$RANDOM; exec pods one"]' | podman build -q --format docker --layers=false -f - -t checked /root/app
+        { echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: conf}, data: {a: one}}'; deployment app n1 '
+            volumes: [{name: work, emptyDir: {}}, {name: conf, configMap: {name: conf}}],
+            initContainers: [{name: once, image: myapp, volumeMounts: [{name: work, mountPath: /work}],
+                    command: [sh, -c, "mkdir /work/once /dev/shm/once && echo made >/work/file"]},
+                {name: wait, image: myapp, command: [sh, -c, "echo waits; until grep late /etc/hosts; do sleep 5; done"]}],
+            containers: [{name: a, image: checked, workingDir: /not/there, env: [{name: A, value: a}], envFrom: [{secretRef: {name: later, optional: true}}],
+                args: ["$(A) $$(A) $(OWN)"],
+                volumeMounts: [{name: conf, mountPath: /conf}, {name: work, mountPath: /conf/b, subPath: file}, {name: work, mountPath: /data, subPath: new/data}]}]'
+        } >starts.yaml; ssictl apply -f starts.yaml"#,
+    )?;
+    until(
+        cluster,
+        N1,
+        "ssictl logs deployment/app -c wait | grep waits",
+    )?;
+    sh(cluster, N1, "service late none 'ports: [{port: 80}]' | ssictl apply -f -; ssictl rollout status deployment/app
+        sed 's/a: one/a: two/' starts.yaml | ssictl apply -f -")?;
+    let is_right = r#"is "$(inside sh -c 'cat /conf/[ab] /not/there/stale*')" $'twomade\na $(A) $(OWN) 1'; inside touch /data/a
+        is $(readlink /proc/$pid/cwd) /not/there; lacks checked inside ls /"#;
+    until(cluster, N1, &[INSIDE, is_right].concat())?;
+    sh(
+        cluster,
+        N1,
+        &[INSIDE, "inside ls /dev/shm/once; kill -9 $pid"].concat(),
+    )?;
+    until(
+        cluster,
+        N1,
+        &[INSIDE, "has \"$(pods)\" 'Running  *1 '; ", is_right].concat(),
+    )?;
+    sh(cluster, N1, &[INSIDE, "echo '{apiVersion: v1, kind: Secret, metadata: {name: later}, stringData: {B: new}}' | ssictl apply -f -
+        sleep 10; kill -9 $pid"].concat())?;
+    until(
+        cluster,
+        N1,
+        &[
+            INSIDE,
+            "has \"$(pods)\" 'Running  *2 '; grep -zx B=new /proc/$pid/environ; inside ls /data/a",
+        ]
+        .concat(),
+    )?;
+    sh(
+        cluster,
+        N1,
+        "ssictl delete -f starts.yaml; ssictl delete service/late secret/later",
+    )?;
+    must_be_clean(cluster)
+}
+
+/// Of two containers, one cannot start. The other runs undisturbed, and has its time to end.
+pub(super) fn half(cluster: &Cluster) -> Result<()> {
+    sh(
+        cluster,
+        N1,
+        r#"deployment half n1 'volumes: [{name: out, hostPath: {path: /run/half}}],
+            containers: [{name: bad, image: myapp, command: [none]}, {name: good, image: myapp, volumeMounts: [{name: out, mountPath: /out}],
+                lifecycle: {preStop: {exec: {command: [sh, -c, "echo hook >>/out/log"]}}},
+                command: [sh, -c, "trap \"echo end >>/out/log; exit\" TERM; echo start >>/out/log; sleep 9999 & wait"]}]' | ssictl apply -f -"#,
+    )?;
+    until(
+        cluster,
+        N1,
+        "has \"$(pods)\" '1/2 *RunContainerError  *[2-9] '; has \"$(ssictl describe pods)\" 'bad cannot start*none'",
+    )?;
+    sh(cluster, N1, "ssictl delete deployment/half")?;
+    must_be_clean(cluster)?;
+    sh(
+        cluster,
+        N1,
+        "is \"$(xargs </run/half/log)\" 'start hook end'",
+    )
+    .map(drop)
+}
+
 pub(super) fn storage(cluster: &Cluster) -> Result<()> {
     sh(
         cluster,
