@@ -56,6 +56,19 @@ impl Place<'_> {
         format!("{}-{name}", self.0)
     }
 
+    /// The secret in which podman gets some variables of the pod.
+    fn secret(self) -> String {
+        format!("unum-{}", self.0)
+    }
+
+    fn remove_secret(self) -> Result<()> {
+        machine::run(
+            SOON,
+            &["podman", "secret", "rm", "--ignore", &self.secret()],
+        )
+        .map(drop)
+    }
+
     /// Kills its containers, and deletes their files.
     pub fn remove(self) -> Result<()> {
         drop(fs::remove_file(self.status()));
@@ -66,6 +79,7 @@ impl Place<'_> {
                     "podman", "pod", "rm", "--force", "--ignore", "--time=0", self.0,
                 ],
             )?;
+            self.remove_secret()?;
             scratch::unmount(self)?;
             fs::remove_dir_all(self.lib())?;
         }

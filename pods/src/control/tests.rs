@@ -391,7 +391,7 @@ fn one_node_at_a_time_has_a_claim() {
     // Another Deployment with the claim can only run on this node.
     let mut tied = world.clone();
     let body =
-        bodies(&text.replace("zone: distributed-cluster", "kubernetes.io/hostname: n1")).remove(0);
+        bodies(text.replace("zone: distributed-cluster", "kubernetes.io/hostname: n1")).remove(0);
     let revision = Revision {
         hash: "tied".into(),
         template: deployment::template(&body).unwrap(),

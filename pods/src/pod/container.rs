@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::PodSpec;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
@@ -66,17 +66,31 @@ struct Inspected {
     is_out_of_memory: bool,
 }
 
+fn inspect(name: &str) -> Result<Inspected> {
+    let format = "--format={{json .State}}";
+    let said = machine::run(SOON, &["podman", "container", "inspect", format, name])?;
+    Ok(serde_json::from_str(&said)?)
+}
+
 fn process(pid: i32) -> Option<OwnedFd> {
     pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()
 }
 
-fn ends_within(process: Option<&OwnedFd>, time: Duration) -> bool {
+pub fn ends_within(process: Option<&OwnedFd>, time: Duration) -> bool {
     process.is_none_or(|fd| {
         poll(
             &mut [PollFd::new(fd, PollFlags::IN)],
             Timespec::try_from(time).ok().as_ref(),
         ) == Ok(1)
     })
+}
+
+/// Starts the container that has the network of a pod, and returns its process.
+pub fn start_infra(place: Place) -> Result<OwnedFd> {
+    let format = "--format={{.InfraContainerID}}";
+    let id = machine::run(SOON, &["podman", "pod", "inspect", format, place.0])?;
+    machine::run(SOON, &["podman", "start", &id])?;
+    process(inspect(&id)?.pid).context("its infra container has ended")
 }
 
 /// How a run of a container has ended.
@@ -100,19 +114,6 @@ pub struct Keeper<'a> {
 }
 
 impl Keeper<'_> {
-    fn inspect(&self) -> Result<Inspected> {
-        Ok(serde_json::from_str(&machine::run(
-            SOON,
-            &[
-                "podman",
-                "container",
-                "inspect",
-                "--format={{json .State}}",
-                &self.target.name,
-            ],
-        )?)?)
-    }
-
     /// podman would add as much swap as the limit, and leave half a container after the OOM killer.
     fn settle_cgroup(&self, pid: i32) -> Result<()> {
         let line = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
@@ -204,7 +205,8 @@ impl Keeper<'_> {
         None
     }
 
-    fn start(&self) -> Result<()> {
+    /// Makes its process, which does not run the program yet.
+    fn prepare(&self) -> Result<()> {
         let Target {
             name, container, ..
         } = &self.target;
@@ -213,7 +215,7 @@ impl Keeper<'_> {
         if let Some(path) = &container.working_dir {
             lacking::make_working_dir(name, path).unwrap_or_else(|e| eprintln!("{e:#}"));
         }
-        machine::run(SOON, &["podman", "start", name]).map(drop)
+        machine::run(SOON, &["podman", "init", name]).map(drop)
     }
 
     fn logs(&self) -> String {
@@ -226,34 +228,30 @@ impl Keeper<'_> {
             scratch::reset(&self.target.name).unwrap_or_else(|e| eprintln!("{e:#}"));
             held(self.state).restarts += 1;
         }
-        if let Err(e) = self.start() {
-            let why = format!("{e:#}");
-            // The pod itself is broken if podman cannot start its network, or has lost the container.
-            if why.contains("starting some containers") || self.inspect().is_err() {
-                return Err(e);
-            }
-            let cause = why.split_once("\": ").map_or(&*why, |parts| parts.1);
-            return Ok(Outcome::NotStarted(format!("cannot start: {cause}")));
+        let prepared = self.prepare();
+        let begun = inspect(&self.target.name)?;
+        if let Err(e) = prepared {
+            return Ok(Outcome::NotStarted(format!("cannot start: {e:#}")));
         }
+        let (main, monitor) = (process(begun.pid), begun.conmon_pid.and_then(process));
+        drop(self.settle_cgroup(begun.pid));
+        machine::run(SOON, &["podman", "start", &self.target.name])?;
         if self.is_init {
             let (name, mut state) = (&self.target.container.name, held(self.state));
             state.phase = "Init";
             state.why = format!("its init container {name} runs: {}", self.logs());
         }
-        let begun = self.inspect()?;
-        let (main, monitor) = (process(begun.pid), begun.conmon_pid.and_then(process));
-        drop(self.settle_cgroup(begun.pid));
         let stopped = self.watch(main.as_ref());
         held(self.state).is_ready = false;
         if stopped.is_some() {
             self.stop()?;
         }
-        // It cleans up, and would stop a pod that is started meanwhile.
+        // It records the exit code, and cleans up.
         ends_within(monitor.as_ref(), Duration::from_mins(1));
         if let Some(how) = stopped {
             return Ok(Outcome::Ended(how));
         }
-        let how = self.inspect()?;
+        let how = inspect(&self.target.name)?;
         Ok(match how.exit_code {
             0 if self.is_init => Outcome::Complete,
             _ if how.is_out_of_memory => {

@@ -15,21 +15,25 @@ use super::{Place, files};
 use crate::machine::{self, SOON};
 use crate::manifest::template::Reference;
 
-/// A container may leave links in the volume, even meanwhile, so none is followed.
+/// A container may leave links in the volume, even meanwhile, so none is followed out of it.
 fn make_below(top: &Path, below: &str) -> Result<()> {
-    let (about, mut parent) = (top.metadata()?, File::open(top)?);
-    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let (about, top, mut path) = (top.metadata()?, File::open(top)?, PathBuf::from("."));
+    let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
     for part in Path::new(below) {
-        let made = mkdirat(&parent, part, Mode::RWXU);
-        parent = match (openat(&parent, part, flags, Mode::empty()), made) {
-            (Ok(directory), _) => directory.into(),
-            (_, Err(Errno::EXIST)) => break,
-            (Err(e), _) => return Err(made.err().unwrap_or(e).into()),
-        };
-        if made.is_ok() {
-            fchown(&parent, None, Some(about.gid()))?;
-            parent.set_permissions(about.permissions())?;
+        let parent = openat2(&top, &path, flags, Mode::empty(), ResolveFlags::BENEATH)?;
+        path.push(part);
+        match mkdirat(&parent, part, Mode::RWXU) {
+            Err(Errno::EXIST) => continue,
+            made => made?,
         }
+        let new = File::from(openat(
+            &parent,
+            part,
+            flags | OFlags::NOFOLLOW,
+            Mode::empty(),
+        )?);
+        fchown(&new, None, Some(about.gid()))?;
+        new.set_permissions(about.permissions())?;
     }
     Ok(())
 }
@@ -72,7 +76,7 @@ pub fn make_working_dir(container: &str, path: &str) -> Result<()> {
 }
 
 #[test]
-fn no_link_is_followed_while_a_container_swaps_it_in() {
+fn no_link_leads_out_while_a_container_swaps_it_in() {
     use std::fs;
     let top = crate::machine::make_dir(
         std::env::temp_dir().join(format!("ssi-pods-{}", fastrand::u64(..))),
@@ -85,6 +89,9 @@ fn no_link_is_followed_while_a_container_swaps_it_in() {
     make_below(&volume, "a/c").unwrap();
     assert_eq!(a.join("c").metadata().unwrap().mode() & 0o777, 0o777);
     std::os::unix::fs::symlink(&other, &b).unwrap();
+    std::os::unix::fs::symlink("a", volume.join("near")).unwrap();
+    make_below(&volume, "near/d").unwrap();
+    assert!(a.join("d").is_dir());
     drop(make_inside(&volume, Path::new("/b/e")));
     make_inside(&volume, Path::new("/../other/e")).unwrap();
     assert!(volume.join("other/e").is_dir());

@@ -4,6 +4,7 @@
 
 use std::fs::{self, Permissions};
 use std::net::{Ipv4Addr, TcpStream};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,7 +15,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 
-use super::container::{End, Keeper, NOT_RUN, RUNNING, State, TICK, held};
+use super::container::{
+    End, Keeper, NOT_RUN, RUNNING, State, TICK, ends_within, held, start_infra,
+};
 use super::order::Order;
 use super::probe::{self, Target};
 use super::scratch::Quota;
@@ -119,9 +122,10 @@ struct Pod {
     ip: OnceLock<Ipv4Addr>,
     containers: Vec<Mutex<State>>,
     must_end: AtomicBool,
-    /// Whether it ends only to start again with other variables.
+    /// Whether it ends only to start again.
     must_renew: AtomicBool,
     earlier_restarts: u32,
+    last_end: String,
 }
 
 impl Pod {
@@ -130,7 +134,7 @@ impl Pod {
         (state.phase, state.why) = (phase, why);
     }
 
-    fn create(&self, daemon: &Daemon) -> Result<(Ipv4Addr, Order), Failure> {
+    fn create(&self, daemon: &Daemon) -> Result<(Ipv4Addr, Order, OwnedFd), Failure> {
         let order = held(&self.order).clone();
         let ip = Ipv4Addr::from(
             subnet().map_err(|e| ("NetworkError", e))?.to_bits() + u32::from(order.index),
@@ -144,11 +148,11 @@ impl Pod {
         // The images may have taken minutes.
         let mut order = held(&self.order).clone();
         claims::bind(daemon, &mut order).map_err(|e| (NO_CLAIM, e))?;
-        self.play(&order, ip).map(|()| (ip, order))
+        self.play(&order, ip).map(|infra| (ip, order, infra))
     }
 
     /// Has podman make the pod anew, and start only its network. podman would give up all containers if one cannot start.
-    fn play(&self, order: &Order, ip: Ipv4Addr) -> Result<(), Failure> {
+    fn play(&self, order: &Order, ip: Ipv4Addr) -> Result<OwnedFd, Failure> {
         let place = Place(&self.name);
         let prepare = || {
             probe::must_have_curl(order)?;
@@ -159,8 +163,7 @@ impl Pod {
         };
         let mut manifest = prepare().map_err(|e| (NOT_PREPARED, e))?;
         self.say(CREATING, "podman starts it".into());
-        let secret_name = format!("unum-{}", self.name);
-        let secret = spec::shield_texts(&mut manifest, &secret_name);
+        let secret = spec::shield_texts(&mut manifest, &place.secret());
         let documents =
             Vec::from_iter(secret.iter().chain([&manifest]).map(as_yaml_flow)).join("\n---\n");
         let module = format!(
@@ -185,42 +188,24 @@ impl Pod {
             &network,
             "-",
         ];
-        // Somebody may have pruned the network.
-        let played = machine::feed(HOUR, &play, &documents)
-            .and_then(|_| {
-                machine::run(
-                    SOON,
-                    &[
-                        "podman",
-                        "pod",
-                        "inspect",
-                        "--format={{.InfraContainerID}}",
-                        &self.name,
-                    ],
-                )
-            })
-            .and_then(|infra| machine::run(SOON, &["podman", "start", &infra]))
-            .inspect_err(|_| drop(fs::remove_file(Path::new(RUN).join("subnet"))));
+        let played = machine::feed(HOUR, &play, &documents);
         if secret.is_some() {
-            drop(machine::run(
-                SOON,
-                &["podman", "secret", "rm", "--ignore", &secret_name],
-            ));
+            drop(place.remove_secret());
         }
-        played.map(drop).map_err(|e| (NOT_RUN, e))
+        played.and_then(|_| start_infra(place)).map_err(|e| {
+            // Somebody may have pruned the network.
+            drop(fs::remove_file(Path::new(RUN).join("subnet")));
+            (NOT_RUN, e)
+        })
     }
 
     fn keep(&self, daemon: &Daemon) {
-        let (place, end, mut pause) = (
-            Place(&self.name),
-            End(&self.must_end),
-            Duration::from_secs(5),
-        );
+        let (end, mut pause) = (End(&self.must_end), Duration::from_secs(5));
         self.say(CREATING, "its node gets the network and the images".into());
-        let (ip, started) = loop {
+        let (ip, started, infra) = loop {
             let tried = held(&self.order).data.clone();
             match self.create(daemon) {
-                Ok((ip, order)) => break (*self.created.get_or_init(|| ip), order),
+                Ok(created) => break created,
                 Err((phase, e)) => {
                     eprintln!("{e:#}");
                     self.say(phase, format!("{e:#}"));
@@ -235,11 +220,15 @@ impl Pod {
             }
         };
         let spec = &started.revision.template.spec;
-        let last_end = fs::read_to_string(place.run().join(LAST_END)).unwrap_or_default();
+        self.created.get_or_init(|| ip);
         thread::scope(|scope| {
             scope.spawn(|| {
                 self.hold_to_quotas(spec)
                     .unwrap_or_else(|e| self.give_up(&e))
+            });
+            scope.spawn(|| {
+                while !end.has_come() && !ends_within(Some(&infra), TICK) {}
+                self.renew("it was made anew, because its network had ended");
             });
             let first = spec.init_containers.iter().flatten();
             for container in first.skip(self.initialized.load(Ordering::Relaxed)) {
@@ -249,12 +238,41 @@ impl Pod {
                 self.initialized.fetch_add(1, Ordering::Relaxed);
             }
             held(&self.containers[0]).restarts = 0;
-            self.say(CREATING, last_end);
+            if spec
+                .containers
+                .iter()
+                .any(|one| self.is_outdated(&started, ip, one))
+            {
+                return self.renew("");
+            }
+            self.say(CREATING, self.last_end.clone());
             self.ip.get_or_init(|| ip);
             for (container, state) in spec.containers.iter().zip(&self.containers) {
                 scope.spawn(|| self.keep_one(&started, ip, container, Some(state)));
             }
         });
+        if ends_within(Some(&infra), Duration::ZERO) {
+            self.initialized.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Has the pod start again with its files, unless it ends anyway.
+    fn renew(&self, why: &str) {
+        if !self.must_end.swap(true, Ordering::Relaxed) {
+            self.must_renew.store(true, Ordering::Relaxed);
+            drop(fs::write(Place(&self.name).run().join(LAST_END), why));
+        }
+    }
+
+    fn is_outdated(&self, started: &Order, ip: Ipv4Addr, container: &Container) -> bool {
+        let data = held(&self.order).data.clone();
+        let of = |order: &Order| spec::environment(Place(&self.name), order, ip, container).ok();
+        data != started.data
+            && of(&Order {
+                data,
+                ..started.clone()
+            })
+            .is_some_and(|now| Some(now) != of(started))
     }
 
     /// The agent then starts the whole pod again.
@@ -272,16 +290,6 @@ impl Pod {
         state: Option<&Mutex<State>>,
     ) -> bool {
         let (place, template) = (Place(&self.name), &started.revision.template);
-        let is_outdated = || {
-            let data = held(&self.order).data.clone();
-            let of = |order: &Order| spec::environment(place, order, ip, container).ok();
-            data != started.data
-                && of(&Order {
-                    data,
-                    ..started.clone()
-                })
-                .is_some_and(|now| Some(now) != of(started))
-        };
         let keeper = Keeper {
             place,
             pod: &template.spec,
@@ -294,19 +302,14 @@ impl Pod {
             grace: template.grace(),
             state: state.unwrap_or(&self.containers[0]),
             end: End(&self.must_end),
-            is_outdated: &is_outdated,
+            is_outdated: &|| self.is_outdated(started, ip, container),
         };
         let is_complete = keeper
             .keep()
             .inspect_err(|e| self.give_up(e))
             .unwrap_or(false);
-        // Unless the pod ends anyway, the container is outdated.
-        if !is_complete && !self.must_end.swap(true, Ordering::Relaxed) {
-            self.must_renew.store(true, Ordering::Relaxed);
-            drop(fs::write(
-                place.run().join(LAST_END),
-                &held(keeper.state).why,
-            ));
+        if !is_complete {
+            self.renew(&held(keeper.state).why);
         }
         is_complete
     }
@@ -357,6 +360,9 @@ impl Pod {
         let mut why = closed.map_or(worst.why, |port| {
             format!("nothing listens on port {port}: check the targetPort of the Service")
         });
+        if self.ip.get().is_none() && !self.last_end.is_empty() {
+            why = format!("{why}; before, {}", self.last_end);
+        }
         why.truncate(why.floor_char_boundary(MAX_WHY_BYTES));
         *ready_since = (worst.is_ready && closed.is_none() && !End(&self.must_end).has_come())
             .then(|| ready_since.unwrap_or_else(Instant::now));
@@ -445,6 +451,7 @@ fn run_once(
         containers,
         must_end: AtomicBool::default(),
         must_renew: AtomicBool::default(),
+        last_end: fs::read_to_string(place.run().join(LAST_END)).unwrap_or_default(),
         earlier_restarts: earlier.map_or(0, |pod| {
             pod.status(&mut None).restarts + u32::from(pod.ip.get().is_some())
         }),

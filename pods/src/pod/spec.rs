@@ -231,8 +231,17 @@ pub fn for_podman(place: Place, order: &Order, ip: Ipv4Addr) -> Result<Value> {
         name: "net.ipv4.ip_unprivileged_port_start".into(),
         value: "0".into(),
     }]);
+    let mut all = containers(&said.containers)?;
+    // podman ends the network of a pod with its last container, unless one has yet to start. This one never does.
+    all.extend(all.first().map(|first| Container {
+        name: "never.started".into(),
+        image: first.image.clone(),
+        image_pull_policy: first.image_pull_policy.clone(),
+        command: Some(vec!["none".into()]),
+        ..Container::default()
+    }));
     let spec = PodSpec {
-        containers: containers(&said.containers)?,
+        containers: all,
         init_containers: said.init_containers.as_ref().map(containers).transpose()?,
         volumes: Some(
             volumes
@@ -279,7 +288,9 @@ pub fn shield_texts(pod: &mut Value, secret: &str) -> Option<Value> {
                 );
             }
         }
-        container["env"].as_array_mut()?.extend(empty);
+        if let Some(variables) = container.get_mut("env").and_then(Value::as_array_mut) {
+            variables.extend(empty);
+        }
     }
     (!data.is_empty()).then(|| json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": secret }, "data": data }))
 }

@@ -165,15 +165,16 @@ pub(super) fn starts(cluster: &Cluster) -> Result<()> {
     let is_right = r#"is "$(inside sh -c 'cat /conf/[ab] /not/there/stale*')" $'twomade\na $(A) $(OWN) 1'; inside touch /data/a
         is $(readlink /proc/$pid/cwd) /not/there; lacks checked inside ls /"#;
     until(cluster, N1, &[INSIDE, is_right].concat())?;
-    sh(
-        cluster,
-        N1,
-        &[INSIDE, "inside ls /dev/shm/once; kill -9 $pid"].concat(),
-    )?;
+    sh(cluster, N1, &[INSIDE, "kill -9 $pid"].concat())?;
     until(
         cluster,
         N1,
-        &[INSIDE, "has \"$(pods)\" 'Running  *1 '; ", is_right].concat(),
+        &[
+            INSIDE,
+            "has \"$(pods)\" 'Running  *1 '; inside ls /dev/shm/once; ",
+            is_right,
+        ]
+        .concat(),
     )?;
     sh(cluster, N1, &[INSIDE, "echo '{apiVersion: v1, kind: Secret, metadata: {name: later}, stringData: {B: new}}' | ssictl apply -f -
         sleep 10; kill -9 $pid"].concat())?;
@@ -194,13 +195,17 @@ pub(super) fn starts(cluster: &Cluster) -> Result<()> {
     must_be_clean(cluster)
 }
 
-/// Of two containers, one cannot start. The other runs undisturbed, and has its time to end.
+/// Of two containers, one cannot start. The other runs undisturbed, follows a new network, and has its time to end. A child of the init
+/// container exceeds the memory at once in its first run, which must end the parent too.
 pub(super) fn half(cluster: &Cluster) -> Result<()> {
     sh(
         cluster,
         N1,
-        r#"deployment half n1 'volumes: [{name: out, hostPath: {path: /run/half}}],
-            containers: [{name: bad, image: myapp, command: [none]}, {name: good, image: myapp, volumeMounts: [{name: out, mountPath: /out}],
+        r#"out='image: myapp, volumeMounts: [{name: out, mountPath: /out}]'
+        deployment half n1 'volumes: [{name: out, hostPath: {path: /run/half}}],
+            initContainers: [{name: first, '"$out"', resources: {limits: {memory: 16Mi}},
+                command: [sh, -c, "mkdir /out/once && dd if=/dev/zero of=/dev/null bs=60M count=1; echo init$? >>/out/log"]}],
+            containers: [{name: bad, image: myapp, command: [none]}, {name: good, '"$out"',
                 lifecycle: {preStop: {exec: {command: [sh, -c, "echo hook >>/out/log"]}}},
                 command: [sh, -c, "trap \"echo end >>/out/log; exit\" TERM; echo start >>/out/log; sleep 9999 & wait"]}]' | ssictl apply -f -"#,
     )?;
@@ -209,14 +214,30 @@ pub(super) fn half(cluster: &Cluster) -> Result<()> {
         N1,
         "has \"$(pods)\" '1/2 *RunContainerError  *[2-9] '; has \"$(ssictl describe pods)\" 'bad cannot start*none'",
     )?;
+    sh(cluster, N1, "podman kill $(podman ps -qf name=infra)")?;
+    until(cluster, N1, "is $(grep -c start /run/half/log) 2")?;
     sh(cluster, N1, "ssictl delete deployment/half")?;
     must_be_clean(cluster)?;
     sh(
         cluster,
         N1,
-        "is \"$(xargs </run/half/log)\" 'start hook end'",
+        "run='init1 start hook end'; is \"$(xargs </run/half/log)\" \"$run $run\"",
     )
     .map(drop)
+}
+
+/// The init container writes more than its `emptyDir` may have, and then waits.
+pub(super) fn evicted(cluster: &Cluster) -> Result<()> {
+    sh(
+        cluster,
+        N1,
+        r#"deployment much n1 'terminationGracePeriodSeconds: 1, volumes: [{name: a, emptyDir: {sizeLimit: 1Mi}}], containers: [{name: a, image: myapp}],
+            initContainers: [{name: first, image: myapp, volumeMounts: [{name: a, mountPath: /a}],
+                command: [sh, -c, "head -c 3000000 /dev/zero >/a/file; sleep 9999"]}]' | ssictl apply -f -"#,
+    )?;
+    until(cluster, N1, "has \"$(ssictl describe pods)\" Evicted")?;
+    sh(cluster, N1, "ssictl delete deployment/much")?;
+    must_be_clean(cluster)
 }
 
 pub(super) fn storage(cluster: &Cluster) -> Result<()> {
