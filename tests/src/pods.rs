@@ -57,6 +57,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("names", meaning::names),
         Test::new("starts", meaning::starts),
         Test::new("half", meaning::half),
+        Test::new("changed", meaning::changed),
         Test::new("evicted", meaning::evicted),
         Test::new("storage", meaning::storage),
         Test::new("probes", meaning::probes),

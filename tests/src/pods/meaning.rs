@@ -226,6 +226,33 @@ pub(super) fn half(cluster: &Cluster) -> Result<()> {
     .map(drop)
 }
 
+/// A Secret changes while the init container runs. The container gets the new value, and the init container does not run again. A secret
+/// of podman, as an interrupted start leaves it, goes with the pod.
+pub(super) fn changed(cluster: &Cluster) -> Result<()> {
+    const SECRET: &str = r#"secret() { echo "{apiVersion: v1, kind: Secret, metadata: {name: word}, stringData: {WORD: $1}}"; };"#;
+    sh(cluster, N1, &[SECRET, r#"out='image: myapp, volumeMounts: [{name: out, mountPath: /out}, {name: word, mountPath: /word}]'
+        { secret old; deployment changed n1 'terminationGracePeriodSeconds: 1,
+            volumes: [{name: out, hostPath: {path: /run/changed}}, {name: word, secret: {secretName: word}}],
+            initContainers: [{name: first, '"$out"', command: [sh, -c, "echo init >>/out/log; until grep new /word/WORD; do sleep 1; done"]}],
+            containers: [{name: a, '"$out"', envFrom: [{secretRef: {name: word}}], command: [sh, -c, "echo $WORD >>/out/log; sleep 9999"]}]'
+        } | ssictl apply -f -"#].concat())?;
+    until(cluster, N1, "grep init /run/changed/log")?;
+    sh(
+        cluster,
+        N1,
+        &[SECRET, "secret new | ssictl apply -f -"].concat(),
+    )?;
+    until(cluster, N1, "is \"$(xargs </run/changed/log)\" 'init new'")?;
+    sh(
+        cluster,
+        N1,
+        "echo left | podman secret create unum-$(pods -l app=changed | cut -d ' ' -f 1) -
+        ssictl delete deployment/changed secret/word",
+    )?;
+    must_be_clean(cluster)?;
+    sh(cluster, N1, "is \"$(podman secret ls -q)\" ''").map(drop)
+}
+
 /// The init container writes more than its `emptyDir` may have, and then waits.
 pub(super) fn evicted(cluster: &Cluster) -> Result<()> {
     sh(
