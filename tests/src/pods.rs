@@ -301,6 +301,17 @@ fn replicas(cluster: &Cluster) -> Result<()> {
         cluster,
         N3,
         "has \"$(ssictl describe pods)\" 'Restart Count: * 1*OOMKilled'; has \"$(ssictl get $app)\" 5/5",
+    )?;
+    // The next end of that container has another cause.
+    sh(
+        cluster,
+        N3,
+        "podman kill $(podman ps -q --filter name=$(pods | awk '$NF == \"n3\" { print $1; exit }')-app)",
+    )?;
+    until(
+        cluster,
+        N3,
+        "has \"$(ssictl describe pods)\" 'Restart Count: * 2*exited with code 137'",
     )
 }
 

@@ -23,6 +23,8 @@ use crate::machine::{self, SOON, make_dir};
 pub const TICK: Duration = Duration::from_millis(500);
 pub const RUNNING: &str = "Running";
 pub const NOT_RUN: &str = "RunContainerError";
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 
@@ -62,8 +64,6 @@ struct Inspected {
     pid: i32,
     conmon_pid: Option<i32>,
     exit_code: i32,
-    #[serde(rename = "OOMKilled")]
-    is_out_of_memory: bool,
 }
 
 fn inspect(name: &str) -> Result<Inspected> {
@@ -74,6 +74,15 @@ fn inspect(name: &str) -> Result<Inspected> {
 
 fn process(pid: i32) -> Option<OwnedFd> {
     pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()
+}
+
+/// How many processes the OOM killer has ended in the slice of a pod. podman's `OOMKilled` stays set in later runs, and is missing if
+/// systemd removes the cgroup of the container before conmon has read it.
+fn oom_kills(slice: &str) -> Option<u64> {
+    fs::read_to_string(format!("/sys/fs/cgroup{slice}/memory.events"))
+        .ok()?
+        .lines()
+        .find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())
 }
 
 pub fn ends_within(process: Option<&OwnedFd>, time: Duration) -> bool {
@@ -114,16 +123,22 @@ pub struct Keeper<'a> {
 }
 
 impl Keeper<'_> {
-    /// podman would add as much swap as the limit, and leave half a container after the OOM killer.
-    fn settle_cgroup(&self, pid: i32) -> Result<()> {
+    /// podman would add as much swap as the limit, and leave half a container after the OOM killer. Returns the slice of the pod.
+    fn settle_cgroup(&self, pid: i32) -> Result<String> {
         let line = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
         let cgroup = line.trim().trim_start_matches("0::");
-        if let Some(slice) = cgroup.split('/').find(|part| part.contains("libpod_pod_")) {
-            fs::write(make_dir(SLICES)?.join(slice), self.place.0)?;
-            fs::write(format!("/sys/fs/cgroup{cgroup}/memory.oom.group"), "1")?;
-            fs::write(format!("/sys/fs/cgroup{cgroup}/memory.swap.max"), "0")?;
-        }
-        Ok(())
+        let slice = cgroup
+            .split('/')
+            .find(|part| part.contains("libpod_pod_"))
+            .context("it is in no pod")?;
+        fs::write(make_dir(SLICES)?.join(slice), self.place.0)?;
+        fs::write(format!("/sys/fs/cgroup{cgroup}/memory.oom.group"), "1")?;
+        // A kernel may keep no account of swap.
+        drop(fs::write(
+            format!("/sys/fs/cgroup{cgroup}/memory.swap.max"),
+            "0",
+        ));
+        Ok(cgroup.split_inclusive(slice).take(1).collect())
     }
 
     fn stop(&self) -> Result<()> {
@@ -234,7 +249,9 @@ impl Keeper<'_> {
             return Ok(Outcome::NotStarted(format!("cannot start: {e:#}")));
         }
         let (main, monitor) = (process(begun.pid), begun.conmon_pid.and_then(process));
-        drop(self.settle_cgroup(begun.pid));
+        let slice = self.settle_cgroup(begun.pid).ok();
+        let kills = || slice.as_deref().and_then(oom_kills);
+        let earlier_kills = kills();
         machine::run(SOON, &["podman", "start", &self.target.name])?;
         if self.is_init {
             let (name, mut state) = (&self.target.container.name, held(self.state));
@@ -251,10 +268,9 @@ impl Keeper<'_> {
         if let Some(how) = stopped {
             return Ok(Outcome::Ended(how));
         }
-        let how = inspect(&self.target.name)?;
-        Ok(match how.exit_code {
+        Ok(match inspect(&self.target.name)?.exit_code {
             0 if self.is_init => Outcome::Complete,
-            _ if how.is_out_of_memory => {
+            KILLED if kills() > earlier_kills => {
                 Outcome::Ended("was OOMKilled: raise resources.limits.memory".into())
             }
             code => Outcome::Ended(format!("exited with code {code}: {}", self.logs())),
