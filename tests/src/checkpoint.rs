@@ -5,6 +5,7 @@
 mod crash;
 mod crowd;
 pub mod login;
+mod owners;
 mod park;
 mod pause;
 mod protect;
@@ -96,6 +97,7 @@ pub fn tests() -> Vec<Test> {
         .into_iter()
         .chain(crowd::tests())
         .chain(crash::tests())
+        .chain(owners::tests())
         .chain(park::tests())
         .chain(pause::tests())
         .chain(reboot::tests())

@@ -42,7 +42,7 @@ fn slow_file(cluster: &Cluster) -> Result<()> {
 }
 
 /// Installs Unum on a server with quotas, unless an earlier test has.
-fn installed(cluster: &Cluster) -> Result<()> {
+pub(super) fn installed(cluster: &Cluster) -> Result<()> {
     if cluster.sh(N1, "test -e /usr/sbin/ssid").is_ok() {
         return Ok(());
     }
