@@ -14,6 +14,8 @@
 #define CONNECTED (TCPF_ESTABLISHED | TCPF_FIN_WAIT2 | SSI_GOT_FIN | SSI_OWES_FIN)
 /* The longest round trip that is believed, us. */
 #define LONGEST_TRIP_US (60 * USEC_PER_SEC)
+/* The place of SO_REUSEPORT among SSI_INET_OPTIONS. */
+#define REUSEPORT 0
 
 /* What is left of an image. */
 struct in {
@@ -389,6 +391,24 @@ static int restore_loose(struct net *net, struct in *in, struct sock *listener)
 	return r;
 }
 
+/*
+ * Lets `sock` share its port with those of the first `count` files that have it: they have cleared SO_REUSEPORT after their bind.
+ * The caller gives all of them their own setting in the end.
+ */
+static int restore_sharing(struct file *const *files, u32 count, struct socket *sock, struct ssi_inet *s, const u8 *data)
+{
+	bool is_own = false;
+
+	for (u32 i = 0; i < count; i++) {
+		struct sock *other = sock_from_file(files[i])->sk;
+
+		if (other->sk_type == s->type && other->sk_num == ntohs(s->local_port))
+			is_own = other->sk_reuseport = true;
+	}
+	s->options[REUSEPORT] = true;
+	return is_own ? restore(sock, s, data) : -EADDRINUSE;
+}
+
 /* Restores the sockets that compete for their ports. They come first, because their own connections would be in their way. */
 static noinline int restore_competing(struct file *const *files, u32 count, struct in in)
 {
@@ -400,6 +420,8 @@ static noinline int restore_competing(struct file *const *files, u32 count, stru
 		struct socket *sock = sock_from_file(files[i]);
 
 		r = next(&in, &s, &data) ?: competes(sock, &s) ? restore(sock, &s, data) : 0;
+		if (r == -EADDRINUSE)
+			r = restore_sharing(files, i, sock, &s, data);
 		for (u32 queued = s.queued; queued && !r; queued--)
 			r = next(&in, &s, &data);
 	}
@@ -419,6 +441,8 @@ int ssi_inet_restore(struct net *net, struct file *const *files, u32 count, cons
 		struct socket *sock = sock_from_file(files[i]);
 
 		r = next(&in, &s, &data) ?: competes(sock, &s) ? 0 : restore(sock, &s, data);
+		if (!r)
+			sock->sk->sk_reuseport = s.options[REUSEPORT];
 		if (!r && s.queued && (s.type != SOCK_STREAM || s.state != TCP_LISTEN))
 			r = -EBADMSG;
 		while (!r && s.queued--)
