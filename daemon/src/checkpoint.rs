@@ -33,6 +33,7 @@ mod record;
 mod records;
 mod requests;
 mod restart;
+mod resumable;
 mod rewrite;
 mod store;
 mod take;

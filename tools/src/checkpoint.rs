@@ -71,7 +71,7 @@ pub(crate) struct Start {
     /// Take this file as it is, although it has changed, or do without it if it is gone. May be repeated
     #[arg(long, value_name = "FILE")]
     accept: Vec<PathBuf>,
-    /// Also if the processor lacks a feature, or a node that may run it does not answer
+    /// Also if the processor lacks a feature, the kernel is older, memory is short, or a node that may run it does not answer
     #[arg(long)]
     force: bool,
     /// Wait for its end, and exit with its status

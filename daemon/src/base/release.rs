@@ -49,7 +49,7 @@ impl OwnRelease {
     pub const PRESENT: Self = Self {
         versions: Versions {
             oldest: 14,
-            newest: 15,
+            newest: 16,
         },
         format: Format::NEWEST,
         name: env!("CARGO_PKG_VERSION"),

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
@@ -13,7 +13,7 @@ use unum_api::failure::Failure;
 use super::error::{Result, declined, unavailable};
 use super::format::Detail;
 use super::{Images, lock, wait};
-use crate::base::accounts::{self, Kind, Owner};
+use crate::base::accounts::{self, Kind, Names, Owner};
 use crate::base::command;
 use crate::base::priority::is_urgent;
 use crate::base::standing::closures;
@@ -69,69 +69,140 @@ impl Images {
     }
 }
 
-/// What id(1) prints. The programs that resume together after a boot share an answer.
-fn groups_of(name: &str) -> std::io::Result<Vec<u8>> {
+/// The groups of an account; none if they cannot be looked up. The programs of one park or resume share an answer, unless the local
+/// accounts change meanwhile.
+fn groups_of(name: &str) -> Vec<u32> {
     const SHARED_FOR: Duration = Duration::from_secs(10);
-    static RECENT: Mutex<BTreeMap<String, (Instant, Vec<u8>)>> = Mutex::new(BTreeMap::new());
+    type Key = (String, [Option<SystemTime>; 2]);
+    static RECENT: Mutex<BTreeMap<Key, (Instant, Vec<u32>)>> = Mutex::new(BTreeMap::new());
+    let changed =
+        ["/etc/passwd", "/etc/group"].map(|file| fs::metadata(file).ok()?.modified().ok());
+    let key = (name.to_owned(), changed);
     lock(&RECENT).retain(|_, (at, _)| at.elapsed() < SHARED_FOR);
-    if let Some((_, listed)) = lock(&RECENT).get(name).filter(|_| is_urgent()) {
-        return Ok(listed.clone());
+    if let Some((_, groups)) = lock(&RECENT).get(&key).filter(|_| is_urgent()) {
+        return groups.clone();
     }
-    let listed = command::output(["20", "id", "-G", "--", name])?;
-    if is_urgent() && !listed.is_empty() {
-        lock(&RECENT).insert(name.to_owned(), (Instant::now(), listed.clone()));
+    let listed = command::output(["20", "id", "-G", "--", name]).unwrap_or_default();
+    let listed = String::from_utf8_lossy(&listed);
+    let groups = Vec::from_iter(listed.split_whitespace().filter_map(|id| id.parse().ok()));
+    if is_urgent() && !groups.is_empty() {
+        lock(&RECENT).insert(key, (Instant::now(), groups.clone()));
     }
-    Ok(listed)
+    groups
 }
 
-/// Checks the account of an image. Returns the groups that its user no longer has.
-pub(super) fn admit(head: &Head, detail: &Detail, bounds: Option<&Bounds>) -> Result<Vec<u32>> {
-    let (uid, owner) = (
-        head.uid,
-        Owner::from(*detail.request.owner.clone().unwrap_or_default()),
-    );
-    let closed = |how: &str| {
-        declined(
-            "account-closed",
-            format!(
-                "user {uid} {how}: an administrator can restore the account, or remove the image"
-            ),
-        )
-    };
-    let names = accounts::names(Kind::User, &owner.uids).map_err(unavailable)?;
-    if names != owner.users {
-        return Err(closed("was removed or renamed"));
+fn owner_of(request: &Prepare) -> Owner {
+    Owner::from(*request.owner.clone().unwrap_or_default())
+}
+
+/// What the name services say now about the user of an image.
+#[derive(Debug, Default)]
+pub(super) struct Account {
+    /// The names of all users of its processes.
+    names: Names,
+    pub closures: Vec<String>,
+    pub groups: Vec<u32>,
+}
+
+impl Account {
+    /// That of the user `uid` of a request that has just been made, and so has today's names.
+    pub(super) fn of_new(uid: u32, request: &Prepare) -> Self {
+        Self::with_names(uid, owner_of(request).users)
     }
-    if let Some(how) = closures(uid)
-        .iter()
-        .find(|how| !detail.closed.contains(how))
-    {
-        return Err(closed(how));
+
+    fn with_names(uid: u32, names: Names) -> Self {
+        let name = names.get(&uid).filter(|_| uid != 0);
+        Self {
+            closures: closures(uid),
+            groups: name.map(|name| groups_of(name)).unwrap_or_default(),
+            names,
+        }
     }
-    if uid == 0 || !names.contains_key(&uid) && bounds.is_none() {
-        return Ok(Vec::new());
+}
+
+/// The circumstances of a start.
+#[derive(Default)]
+pub(super) struct Prospect {
+    pub account: Account,
+    /// The rights of the user, if it is not an administrator who asks.
+    pub bounds: Option<Bounds>,
+    pub is_forced_by_admin: bool,
+    /// Whether the image comes over an edge, so that what it says about its account does not count.
+    pub is_crossing: bool,
+    /// Whether the units of the image are at hand.
+    pub has_units: bool,
+    /// The series of the kernel, if the start comes after a boot. The module compares its own series in the same way.
+    pub next_series: Option<u32>,
+}
+
+impl Prospect {
+    /// That of a start now, which nobody forces.
+    pub(super) fn now(head: &Head, detail: &Detail) -> Result<Self> {
+        let uids = owner_of(&detail.request).uids;
+        let names = accounts::names(Kind::User, &uids).map_err(unavailable)?;
+        Ok(Self {
+            account: Account::with_names(head.uid, names),
+            ..Self::default()
+        })
     }
-    let listed = names.get(&uid).map(|name| groups_of(name)).transpose()?;
-    if listed.as_ref().is_some_and(Vec::is_empty) {
-        return Err(unavailable(format!(
-            "the groups of user {uid} cannot be looked up"
-        )));
+
+    /// Checks that the account is open. Returns the groups that the program loses.
+    pub(super) fn admit(&self, head: &Head, detail: &Detail) -> Result<Vec<u32>> {
+        let (uid, account, bounds) = (head.uid, &self.account, self.bounds.as_ref());
+        let closed = |how: &str| {
+            declined(
+                "account-closed",
+                format!(
+                    "user {uid} {how}: an administrator can restore the account, or remove the image"
+                ),
+            )
+        };
+        if account.names != owner_of(&detail.request).users {
+            return Err(closed("was removed or renamed"));
+        }
+        if let Some(how) = account
+            .closures
+            .iter()
+            .find(|how| !detail.closed.contains(how))
+        {
+            return Err(closed(how));
+        }
+        let has_name = account.names.contains_key(&uid);
+        // A program that goes on keeps the groups that it had beside those of its account: from its unit, from PAM, or from before a
+        // `usermod`. One that starts again from a checkpoint does not.
+        let keeps_own = match head.purpose() {
+            _ if self.is_crossing => false,
+            Purpose::Parked | Purpose::Files => true,
+            Purpose::Suspended | Purpose::Protected => !detail.account_groups.is_empty(),
+            Purpose::Checkpoint => false,
+        };
+        let is_at_stake = |gid: &&u32| !keeps_own || detail.account_groups.contains(gid);
+        let mut all = detail.real_gids.iter().chain(&detail.groups);
+        if uid == 0 || !has_name && bounds.is_none() || !all.any(|gid| is_at_stake(&gid)) {
+            return Ok(Vec::new());
+        }
+        if has_name && account.groups.is_empty() {
+            return Err(unavailable(format!(
+                "the groups of user {uid} cannot be looked up"
+            )));
+        }
+        let is_parked = keeps_own && matches!(head.purpose(), Purpose::Parked | Purpose::Files);
+        let is_lost = |gid: &&u32| {
+            is_at_stake(gid)
+                && !account.groups.contains(gid)
+                && bounds.is_none_or(|bounds| !bounds.groups.contains(gid))
+                && (!is_parked || is_known(**gid))
+        };
+        match detail.real_gids.iter().find(is_lost) {
+            Some(gid) if !self.is_forced_by_admin => Err(closed(&format!("is not in group {gid}"))),
+            _ => Ok(detail.groups.iter().filter(is_lost).copied().collect()),
+        }
     }
-    let listed = String::from_utf8(listed.unwrap_or_default()).unwrap_or_default();
-    let mut present: Vec<u32> = listed
-        .split_whitespace()
-        .filter_map(|id| id.parse().ok())
-        .collect();
-    present.extend(bounds.iter().flat_map(|bounds| &bounds.groups));
-    if let Some(gid) = detail.real_gids.iter().find(|gid| !present.contains(gid)) {
-        return Err(closed(&format!("is not in group {gid}")));
-    }
-    Ok(detail
-        .groups
-        .iter()
-        .copied()
-        .filter(|id| !present.contains(id))
-        .collect())
+}
+
+/// Whether a group can be looked up. After a boot, a directory service that is late lists neither it nor its members.
+fn is_known(gid: u32) -> bool {
+    accounts::names(Kind::Group, &[gid]).is_ok_and(|names| !names.is_empty())
 }
 
 /// Refuses a process of `uid` in a service of the machine, which an image would let it outlive. A service without limits may run the
@@ -226,4 +297,86 @@ pub(super) fn bounds_of_login(name: &str) -> Result<Bounds> {
             ..Bounds::default()
         })
         .ok_or_else(|| unavailable(format!("`runuser -u {name}` fails")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A group that exists on every machine, and one that no name service knows.
+    const KNOWN: u32 = 0;
+    const UNKNOWN: u32 = 3_999_999;
+
+    /// The groups that a program with this real and this supplementary group loses, whose account has had the groups `then`, and has
+    /// only its own group 1000 now. `None` for a refusal.
+    fn lost(
+        purpose: Purpose,
+        [real, other]: [u32; 2],
+        then: &[u32],
+        force: bool,
+    ) -> Option<Vec<u32>> {
+        let users = Names::from([(1000, "anna".to_owned())]);
+        let account = Account {
+            names: users.clone(),
+            groups: vec![1000],
+            ..Account::default()
+        };
+        let head = Head {
+            uid: 1000,
+            purpose: purpose.into(),
+            ..Head::default()
+        };
+        let mut detail = Detail {
+            real_gids: vec![real],
+            groups: vec![other],
+            account_groups: then.to_vec(),
+            ..Detail::default()
+        };
+        let owner = Owner {
+            uids: vec![1000],
+            users,
+            ..Owner::default()
+        };
+        detail.request.owner = Some(Box::new(owner.into()));
+        let at = Prospect {
+            account,
+            is_forced_by_admin: force,
+            ..Prospect::default()
+        };
+        at.admit(&head, &detail).ok()
+    }
+
+    #[test]
+    fn a_program_that_goes_on_loses_only_the_groups_that_its_account_has_lost_since() {
+        for purpose in [Purpose::Parked, Purpose::Suspended, Purpose::Protected] {
+            assert_eq!(lost(purpose, [KNOWN; 2], &[1000], false), Some(vec![]));
+            let then = [1000, KNOWN];
+            assert_eq!(
+                lost(purpose, [1000, KNOWN], &then, false),
+                Some(vec![KNOWN])
+            );
+            assert_eq!(lost(purpose, [KNOWN, 1000], &then, false), None);
+            assert_eq!(lost(purpose, [KNOWN, 1000], &then, true), Some(vec![]));
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_brings_back_no_group_that_its_account_lacks() {
+        let lost = |groups| lost(Purpose::Checkpoint, groups, &[1000], false);
+        assert_eq!(lost([1000, KNOWN]), Some(vec![KNOWN]));
+        assert_eq!(lost([KNOWN, 1000]), None);
+    }
+
+    #[test]
+    fn a_parked_program_keeps_the_groups_of_a_directory_that_is_late() {
+        let lost = |purpose| lost(purpose, [1000, UNKNOWN], &[1000, UNKNOWN], false);
+        assert_eq!(lost(Purpose::Parked), Some(vec![]));
+        assert_eq!(lost(Purpose::Suspended), Some(vec![UNKNOWN]));
+    }
+
+    #[test]
+    fn a_program_that_was_parked_in_format_2_keeps_the_group_of_its_unit() {
+        assert_eq!(lost(Purpose::Parked, [KNOWN; 2], &[], false), Some(vec![]));
+        assert_eq!(lost(Purpose::Suspended, [KNOWN; 2], &[], false), None);
+    }
 }

@@ -163,8 +163,8 @@ impl Images {
         // The file may be restarted on any node.
         let mut peers = self.here.node.iter().flat_map(|node| node.peers());
         let mut head = head.clone();
-        if !head.has_limits && peers.any(|peer| self.reads_only_format_1(peer.node)) {
-            head.format = 0;
+        if peers.any(|peer| self.lacks_format(peer.node)) {
+            head.format = head.format.min(2);
         }
         pack(claim, &head, &key, to)
     }

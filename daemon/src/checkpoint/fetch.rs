@@ -12,15 +12,16 @@ use ssi::proto::id::NodeId;
 use ssi::proto::pages::PAGE_BYTES;
 use zerocopy::IntoBytes;
 
-use super::error::{Result, damaged, declined, no_image};
-use super::format::{Entry, FORMAT_SINCE, Slot, decode_head, label_as_format_1};
+use super::error::{Result, damaged, no_image};
+use super::format::{Entry, FORMAT_SINCE, Slot, decode_head, label_as_format_2};
 use super::frames::slots_of;
 use super::reader::{each_entry, must_match};
+use super::resumable::lacks_unit;
 use super::store::{Claim, HEAD, PAGES, Store, files_of, index_name, is_name};
+use super::units::Units;
 use super::writer::Writer;
 use super::{Images, wait};
 use crate::transport::messages::checkpoint::{Deed, Head, ImageRequest};
-use crate::transport::messages::version::OLDER_RELEASE;
 
 /// Pages in one answer.
 const AT_ONCE: usize = 128;
@@ -138,7 +139,8 @@ pub(super) fn copy_pages(source: Source<'_>, claim: &Claim, max_index_bytes: u64
 }
 
 impl Images {
-    pub(super) fn reads_only_format_1(&self, other: NodeId) -> bool {
+    /// Whether another node cannot read the format of new images.
+    pub(super) fn lacks_format(&self, other: NodeId) -> bool {
         let node = self.here.node.as_ref();
         node.and_then(|node| node.peer(other)?.release())
             .is_some_and(|release| release.protocol < FORMAT_SINCE)
@@ -152,19 +154,16 @@ impl Images {
         name: &str,
         pages: &[u32],
     ) -> Result<Vec<u8>> {
-        if self.reads_only_format_1(reader)
-            && self.store.head(id).is_some_and(|head| head.has_limits)
+        // An image of format 2 says only in its units that it needs them.
+        if name == HEAD
+            && self.store.head(id).is_some()
+            && Units::read(&self.store, id)?.are_roots()
         {
-            return Err(declined(
-                OLDER_RELEASE,
-                format!(
-                    "{reader} would run it without the limits of its cgroup: upgrade that node"
-                ),
-            ));
+            return Err(lacks_unit());
         }
         let mut data = read(&self.store, id, name, pages)?;
-        if name == HEAD && pages.first() == Some(&0) && self.reads_only_format_1(reader) {
-            label_as_format_1(&mut data);
+        if name == HEAD && pages.first() == Some(&0) && self.lacks_format(reader) {
+            label_as_format_2(&mut data);
         }
         Ok(data)
     }

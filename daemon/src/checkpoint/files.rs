@@ -15,6 +15,7 @@ pub(super) mod note;
 mod origins;
 mod pinned;
 pub(super) mod plan;
+pub(super) mod rehearsal;
 pub(super) mod restore;
 pub(super) mod rights;
 pub(super) mod rules;

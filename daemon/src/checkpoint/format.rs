@@ -14,21 +14,21 @@ use crate::transport::messages::checkpoint::Head;
 
 /// The first line of a head, and of an exported image, is this and one of [`NUMBERS`].
 const MAGIC: &[u8] = b"Unum image ";
-const NUMBERS: [&[u8]; 2] = [b"0001\n", b"0002\n"];
-/// The format of new images. It only adds fields to format 1, and a reader may skip them.
-pub(super) const FORMAT: u32 = 2;
-/// Nodes with an older version of the daemons' protocol read only format 1.
-pub(super) const FORMAT_SINCE: u32 = 15;
+const NUMBERS: [&[u8]; 3] = [b"0001\n", b"0002\n", b"0003\n"];
+/// The format of new images. It only adds fields to the earlier formats.
+pub(super) const FORMAT: u32 = 3;
+/// Nodes with an older version of the daemons' protocol read only the formats 1 and 2.
+pub(super) const FORMAT_SINCE: u32 = 16;
 pub(super) const FIRST_LINE_BYTES: usize = MAGIC.len() + NUMBERS[0].len();
 
 pub(super) fn first_line(head: &Head) -> Vec<u8> {
-    [MAGIC, NUMBERS[usize::from(head.format >= FORMAT)]].concat()
+    [MAGIC, NUMBERS[head.format.clamp(1, FORMAT) as usize - 1]].concat()
 }
 
-/// Gives the beginning of an encoded head the number of format 1. No checksum covers the first line.
-pub(super) fn label_as_format_1(bytes: &mut [u8]) {
+/// Gives the beginning of an encoded head the number of format 2. No checksum covers the first line.
+pub(super) fn label_as_format_2(bytes: &mut [u8]) {
     if after_first_line(bytes).is_ok() {
-        bytes[MAGIC.len()..FIRST_LINE_BYTES].copy_from_slice(NUMBERS[0]);
+        bytes[MAGIC.len()..FIRST_LINE_BYTES].copy_from_slice(NUMBERS[1]);
     }
 }
 
@@ -147,6 +147,9 @@ pub(super) struct Detail {
     /// The first slot of the pages that had changed since they were written ahead; 0 if none were.
     #[prost(uint32, tag = "33")]
     pub first_recent: u32,
+    /// The groups that the account had when the image was made. Format 2 lacks them.
+    #[prost(uint32, repeated, tag = "34")]
+    pub account_groups: Vec<u32>,
 }
 
 impl Detail {

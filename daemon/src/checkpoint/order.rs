@@ -28,6 +28,10 @@ pub(super) struct Order {
     pub peers: Option<Arc<Reached>>,
     /// The process that waits for this dry run, and whose connection so is no loss; 0 if there is none.
     pub asker: u32,
+    /// Whether a refusal would end the program. Then it is stored even if it would not resume.
+    pub is_last_chance: bool,
+    /// In a park: the series of the kernel that boots next.
+    pub next_series: Option<u32>,
     /// Has the purpose, and the ID if there is one already.
     pub head: Head,
 }
@@ -45,6 +49,8 @@ impl Order {
             programs: Vec::new(),
             peers: Some(Arc::default()),
             asker: 0,
+            is_last_chance: false,
+            next_series: None,
             head: Head {
                 purpose: purpose.into(),
                 ..Head::default()

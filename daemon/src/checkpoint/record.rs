@@ -14,6 +14,7 @@ use unum_api::failure::Failure;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::admit::Prospect;
 use super::error::{Result, declined, shown, unavailable};
 use super::files::closed::{save_journals, save_unfinished};
 use super::files::mount_points;
@@ -25,6 +26,7 @@ use super::frozen::{mark, outcome};
 use super::order::Order;
 use super::pages::Batch;
 use super::records::Summary;
+use super::resumable::Candidate;
 use super::store::Claim;
 use super::units::{Units, confinement};
 use super::vet::{Identity, Vetted};
@@ -57,6 +59,8 @@ pub(super) struct Recording<'a> {
     pub writer: Writer<'a>,
     pub detail: Detail,
     pub head: Head,
+    /// What a resume would meet.
+    pub prospect: Prospect,
 }
 
 impl Recording<'_> {
@@ -97,6 +101,7 @@ impl Recording<'_> {
             self.add_units(&summary)?;
         }
         if self.order.is_dry {
+            self.rehearse(&summary)?;
             // So the processes run when this returns.
             tape.write(Kind::Abort, &[], &[])?;
             tape.read(&mut buffer)?;
@@ -156,6 +161,27 @@ impl Recording<'_> {
         Ok((self.finish(&summary, &records)?, summary.pids))
     }
 
+    /// Refuses to end a program that would not resume here. If it ends anyway, its image is better than none, and this returns the risk.
+    fn rehearse(&self, summary: &Summary) -> Result<Option<String>> {
+        if !self.order.ends() || self.order.is_crossing {
+            return Ok(None);
+        }
+        let image = Candidate {
+            head: &self.head,
+            detail: &self.detail,
+            summary,
+        };
+        match self
+            .images
+            .rehearse(image, self.noting.view, &self.prospect)
+        {
+            Err(e) if self.order.is_last_chance => {
+                Ok(Some(format!("it is stored, but for now {}", e.0)))
+            }
+            checked => checked.map(|()| None),
+        }
+    }
+
     /// Has the TCP connections to other machines and programs wait behind the gate.
     fn hold(&mut self, outside: &[ConnectionEnds]) {
         let note = match connections::hold(self.claim, self.head.uid, outside) {
@@ -178,6 +204,7 @@ impl Recording<'_> {
         self.plan
             .about("temporary_files")
             .tell(Fate::Lost, "its runtime directory", notes);
+        self.head.needs_unit = units.as_ref().is_some_and(Units::are_roots);
         match units.filter(|_| !self.order.is_dry) {
             Some(units) => units.write(self.claim),
             None => Ok(()),
@@ -402,9 +429,11 @@ impl Recording<'_> {
             self.detail.common = super::files::common::note(self.noting.view, &self.detail);
             self.note_mount_points(summary)?;
         }
+        let risk = self.rehearse(summary)?;
         self.noting.view.worker.must_be_alive()?;
         let mut head = std::mem::take(&mut self.head);
         head.notes = self.plan.sentences(Fate::Kept);
+        head.notes.extend(risk);
         self.writer.add_inline(Part::Records, records)?;
         self.writer
             .add_inline(Part::Detail, &self.detail.encode_to_vec())?;

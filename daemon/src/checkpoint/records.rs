@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ssi::image::family::Member;
 use ssi::image::{
-    EpollEntry, FileLock, Kind, Mapping, MemoryState, OwnData, OwnFile, OwnKind, PathState,
-    ProcessRecord, Records, Terminal, Thread, fixed,
+    EpollEntry, FileLock, Kind, Machine, Mapping, MemoryState, OwnData, OwnFile, OwnKind,
+    PathState, ProcessRecord, Records, Terminal, Thread, fixed,
 };
 use ssi::proto::file::{File, FileKind, Files, Way, flag, terminal_number};
 use zerocopy::FromBytes;
@@ -36,7 +36,11 @@ pub(super) struct ByPath {
 #[derive(Default)]
 pub(super) struct Summary {
     pub first: ProcessRecord,
+    /// The working directory of the first process, and those of all.
     pub cwd: Vec<u8>,
+    pub cwds: BTreeSet<Vec<u8>>,
+    /// The machines on which the processes were started.
+    pub started_on: Vec<Machine>,
     pub pids: BTreeSet<u32>,
     /// Of processes and threads.
     pub ids: BTreeSet<u32>,
@@ -126,7 +130,12 @@ impl Summary {
                 Kind::Process => pid = this.note_process(&fixed(body)?.0),
                 Kind::Thread => drop(this.ids.insert(fixed::<Thread>(body)?.0.tid)),
                 Kind::Groups if this.is_of_user => this.supplementary.extend(list::<u32>(body)),
-                Kind::Cwd if this.cwd.is_empty() => this.cwd = body.to_vec(),
+                Kind::Cwd => {
+                    if this.cwds.is_empty() {
+                        this.cwd = body.to_vec();
+                    }
+                    this.cwds.insert(body.to_vec());
+                }
                 Kind::Terminal => {
                     let (terminal, _) = fixed::<Terminal>(body)?;
                     this.terminals
@@ -207,6 +216,7 @@ impl Summary {
             && [c.egid, c.sgid, c.fsgid] == [c.gid; 3];
         let is_open = c.uid == 0 || p.state.dumpable == 1 && c.cap_permitted == 0;
         self.plain.extend((is_own && is_open).then_some(p.pid));
+        self.started_on.push(p.started_on);
         self.pids.insert(p.pid);
         self.ids.insert(p.pid);
         p.pid

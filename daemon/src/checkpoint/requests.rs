@@ -244,13 +244,7 @@ impl Images {
                         }),
                 )
             }
-            Deed::Suspend => {
-                let mut head = self.suspend(order(Purpose::Suspended))?;
-                let barrier = self.must_host(self.home_of(&head), &[head.uid]).err();
-                head.notes
-                    .extend(barrier.map(|e| format!("it cannot resume for now: {}", e.0)));
-                answer([head])
-            }
+            Deed::Suspend => answer([self.suspend(order(Purpose::Suspended))?]),
             Deed::Checkpoint if let Some(file) = file => {
                 answer([self.checkpoint_to(file, user, ask)?])
             }

@@ -14,7 +14,7 @@ use nix::time::ClockId;
 use ssi::proto::id::NodeId;
 use unum_api::failure::{Cause, Failure};
 
-use super::admit::admit;
+use super::admit::Prospect;
 use super::connections::open_gate;
 use super::error::{Result, damaged, declined, shown};
 use super::files::aside::Aside;
@@ -25,6 +25,7 @@ use super::files::rights::{self, Rights};
 use super::files::rules::settle;
 use super::reader::Reader;
 use super::records::Summary;
+use super::resumable::Candidate;
 use super::rewrite::Changes;
 use super::store::{Claim, sha256};
 use super::units::{Unit, Units};
@@ -294,7 +295,19 @@ impl Images {
             .bounds
             .clone()
             .filter(|_| ask.about.uid == head.uid || !ask.about.is_admin);
-        let lost_groups = admit(head, &image.detail, bounds.as_ref())?;
+        let prospect = Prospect {
+            bounds,
+            is_forced_by_admin: ask.force && ask.about.is_admin,
+            has_units: units.are_roots(),
+            is_crossing: head.is_once() && self.store.head(&image.claim.id).is_none(),
+            ..Prospect::now(head, &image.detail)?
+        };
+        let candidate = Candidate {
+            head,
+            detail: &image.detail,
+            summary: &summary,
+        };
+        let lost_groups = candidate.admit(&prospect)?;
         request.groups.retain(|id| !lost_groups.contains(id));
         let is_other_node = self.is_of_other_node(head);
         // It may have files in `/run/user/UID`.
@@ -309,15 +322,15 @@ impl Images {
         let mounts = self.barrier.with_systemd(units.are_roots(), prepare)?;
         let mut changes = Changes {
             lost_groups,
-            bounds,
-            ignores_processor: ask.force,
+            bounds: prospect.bounds,
+            ignores_machine: ask.force,
             ..Changes::default()
         };
         let goes_back = matches!(head.purpose(), Purpose::Checkpoint | Purpose::Protected);
         let mut occasion = Occasion {
             goes_back,
             is_other_node,
-            is_crossing: head.is_once() && self.store.head(&image.claim.id).is_none(),
+            is_crossing: prospect.is_crossing,
             is_other_boot: head.boot != self.boot,
             has_rival,
             accepted: ask.files.clone(),
@@ -373,10 +386,11 @@ impl Images {
         if has_rival {
             aside.keep();
         }
-        request.dirs.retain(|path| !changes.dead.contains(path));
-        // The admission looks for the other directories.
-        let on_fuse = request.dirs.extract_if(.., |path| view.is_on_fuse(path));
-        view.must_have(&Vec::from_iter(on_fuse))?;
+        candidate.must_find_directories(&view, |path| changes.dead.contains(path))?;
+        // The admission would not look into FUSE.
+        request.dirs.retain(|path| {
+            !changes.dead.contains(path) && !view.is_on_fuse(path) && !candidate.makes(path)
+        });
         let state = &summary.first.state;
         (request.monotonic_ns, request.boottime_ns) = (
             state.monotonic_ns.cast_signed(),
@@ -445,13 +459,20 @@ impl Images {
         ))
     }
 
-    /// Prepares the arrival. With `--force`, an administrator does without limits that cannot be set.
+    /// Prepares the arrival. `--force` takes the risk that memory runs out. With it, an administrator does without limits that cannot be set.
     fn prepare_restart(
         &self,
         request: &mut Prepare,
         ask: &ImageRequest,
         notes: &mut Vec<String>,
     ) -> Result<Prepared> {
+        if let Some(needs) = &mut request.needs {
+            // A stored program has no node on which it could stay, so swap counts as room.
+            needs.for_good = false;
+            if ask.force {
+                (needs.private_bytes, needs.shared_bytes) = (0, 0);
+            }
+        }
         let prepare =
             |request: &Prepare| wait(self.here.incoming.prepare(self.here.own, request.clone()));
         match prepare(request) {

@@ -46,7 +46,8 @@ pub(super) struct Changes {
     /// The groups that the user has left.
     pub lost_groups: Vec<u32>,
     pub bounds: Option<Bounds>,
-    pub ignores_processor: bool,
+    /// Whether the processes start although the processor lacks features, or the kernel is older.
+    pub ignores_machine: bool,
 }
 
 pub(super) fn put(out: &mut Vec<u8>, kind: Kind, parts: &[&[u8]]) {
@@ -196,7 +197,8 @@ impl Changes {
             }
             p.state.oom_score_adj = p.state.oom_score_adj.max(bounds.oom.min(0));
         }
-        if self.ignores_processor {
+        if self.ignores_machine {
+            p.started_on.series.zero();
             p.started_on.cpuid.zero();
         }
         p

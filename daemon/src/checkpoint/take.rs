@@ -10,6 +10,7 @@ use ssi::proto::tape::Afterwards;
 use ssi::proto::uapi::Reason;
 use unum_api::failure::{Cause, Failure};
 
+use super::admit::{Account, Prospect};
 use super::ahead::{Ahead, Basis, UNFIT};
 use super::connections::open_gate;
 use super::error::{Error, Result, declined};
@@ -25,7 +26,6 @@ use super::store::{Claim, PAGES};
 use super::writer::Writer;
 use super::{Images, new_id, random, wait};
 use crate::base::clock::now_ms;
-use crate::base::standing::closures;
 use crate::migration::companions::Companions;
 use crate::migration::plan::Plan;
 use crate::migration::plan::capacity::room_of;
@@ -255,7 +255,10 @@ impl Images {
         let needs = request.needs.clone().unwrap_or_default();
         // What no restart could do must fail while the program lives.
         crate::migration::cgroup_filters::must_have(own, order.head.uid, &needs.filters)?;
-        view.must_have(&request.dirs)?;
+        if !order.is_last_chance {
+            view.must_have(&request.dirs)?;
+        }
+        let account = Account::of_new(order.head.uid, &request);
         let mut bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
         // An attempt to store does not give up for the size of deleted files: they may be left out, or compress well.
         if order.is_dry || order.is_crossing {
@@ -277,7 +280,8 @@ impl Images {
         }
         let mut detail = Detail {
             request,
-            closed: closures(order.head.uid),
+            closed: account.closures.clone(),
+            account_groups: account.groups.clone(),
             ..Detail::default()
         };
         let files = if order.is_dry {
@@ -314,6 +318,12 @@ impl Images {
             },
             writer,
             detail,
+            prospect: Prospect {
+                account,
+                has_units: true,
+                next_series: order.next_series,
+                ..Prospect::default()
+            },
             head: self.stamped(Head {
                 bytes,
                 has_limits: !needs.cgroups.is_empty(),

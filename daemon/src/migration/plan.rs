@@ -6,7 +6,7 @@
 //! a move needs, and answer for a target.
 
 pub mod capacity;
-pub(super) mod counters;
+pub(crate) mod counters;
 pub mod cpus;
 pub mod forked;
 pub mod inodes;

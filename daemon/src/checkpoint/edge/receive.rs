@@ -16,7 +16,7 @@ use zerocopy::IntoBytes;
 use super::{ASK_IN, Start, Step, power};
 use crate::base::features::{self, Feature};
 use crate::base::{accounts, standing};
-use crate::checkpoint::admit::{admit, bounds_of_login};
+use crate::checkpoint::admit::{Prospect, bounds_of_login};
 use crate::checkpoint::error::{Result, damaged, declined, no_image};
 use crate::checkpoint::format::Part;
 use crate::checkpoint::reader::{Reader, each_entry};
@@ -251,7 +251,11 @@ impl Images {
             ..fetch::copy_pages(&source, &claim, MAX_INDEX_BYTES)?
         };
         let (mut image, head) = self.vetted(from, &claim, &head)?;
-        let lost = admit(&head, &image.detail, None)?;
+        let prospect = Prospect {
+            is_crossing: true,
+            ..Prospect::now(&head, &image.detail)?
+        };
+        let lost = prospect.admit(&head, &image.detail)?;
         image.detail.request.groups.retain(|id| !lost.contains(id));
         let view = self.view_of(&image.detail.request)?;
         for kept in &image.detail.kept {

@@ -31,6 +31,7 @@ use crate::base::user::User;
 use crate::checkpoint::error::Result;
 use crate::checkpoint::frozen::Frozen;
 use crate::checkpoint::order::Order;
+use crate::checkpoint::resumable::{next_series, swap_at_risk};
 use crate::checkpoint::take::Taken;
 use crate::checkpoint::units::{Unit, leave};
 use crate::checkpoint::{Images, lock, on_thread, wait};
@@ -76,6 +77,8 @@ struct Park {
     units: Arc<[Unit]>,
     peers: Arc<Reached>,
     began_ms: u64,
+    /// The series of the kernel that boots next.
+    next_series: Option<u32>,
     /// The programs that are [`wrappers`](crate::process::wrappers).
     wrappers: BTreeSet<u32>,
     turns: Turns,
@@ -186,6 +189,9 @@ impl Images {
             );
             send_all(&park.to, [warns(text)]).await;
         }
+        if is_dry && park.roster.terms.is_for_reboot {
+            send_all(&park.to, blocking(swap_at_risk).await?.map(warns)).await;
+        }
         Ok(())
     }
 }
@@ -240,6 +246,7 @@ impl Park {
             units,
             peers: Arc::new(peers),
             began_ms: now_ms(),
+            next_series: next_series(),
             wrappers,
             turns: new_turns(),
             large: Turns::new(1, ALONE_FOR),
@@ -461,6 +468,8 @@ impl Park {
             order.peers = self.is_dry.then(|| Arc::clone(&self.peers));
             order.is_dry = self.is_dry;
             order.asker = self.roster.terms.asker;
+            order.is_last_chance = self.roster.terms.may_end && !self.is_dry;
+            order.next_series = self.next_series;
             // A dry run writes copies of files. That of a user stays within his quota, and out of the room for parking.
             let most = if share < self.room { share } else { u64::MAX };
             order.share = self.caller.is_admin.then_some(most);

@@ -13,8 +13,7 @@ use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
 use crate::base::priority::{inherited, urgent};
-use crate::base::standing::closures;
-use crate::checkpoint::admit::admit;
+use crate::checkpoint::admit::{Account, Prospect};
 use crate::checkpoint::error::{Result, declined, unavailable};
 use crate::checkpoint::files::common;
 use crate::checkpoint::files::restore::{Restored, Wish, restore};
@@ -79,10 +78,12 @@ impl Images {
             owner: Some(Box::new(owner.into())),
             ..Prepare::default()
         };
+        let account = Account::of_new(uid, &request);
         let detail = Detail {
             request,
             groups: user.groups,
-            closed: closures(uid),
+            closed: account.closures,
+            account_groups: account.groups,
             ..Detail::default()
         };
         Ok(Files {
@@ -136,7 +137,7 @@ impl Images {
         accepted: &[String],
     ) -> Result<Restored> {
         let image = Reader::open(claim, files)?;
-        let lost = admit(files, &image.detail, None)?;
+        let lost = Prospect::now(files, &image.detail)?.admit(files, &image.detail)?;
         let mut view = self.view_of(&image.detail.request)?;
         view.worker.user.groups.retain(|id| !lost.contains(id));
         let wish = Wish {

@@ -49,9 +49,12 @@ pub struct Head {
     /// Whether their user could trace them all.
     #[prost(bool, tag = "14")]
     pub is_plain: bool,
-    /// Whether they have the limits of a cgroup, which a node of protocol 14 would ignore.
+    /// Whether they have the limits of a cgroup.
     #[prost(bool, tag = "30")]
     pub has_limits: bool,
+    /// Whether they may run only in their service of the machine, which may confine them. No copy of the image has that unit.
+    #[prost(bool, tag = "31")]
+    pub needs_unit: bool,
     /// What a restart will lose, for people.
     #[prost(string, repeated, tag = "15")]
     pub notes: Vec<String>,
