@@ -342,7 +342,8 @@ unfit_jobs() {
 # The program has a device while its state is `running` or `locked`. In place of NVIDIA's tool, a script tells it that state.
 with_hook() {
     mknod -m 622 /dev/nvidia9 c 1 11
-    trap 'rm -r /dev/nvidia9 /etc/ssid/hooks.d /usr/local/bin/cuda-checkpoint' EXIT
+    trap 'rm -r /dev/nvidia9 /etc/ssid/hooks.d /usr/local/bin/{cuda-checkpoint,nvidia-smi}' EXIT
+    install /dev/stdin /usr/local/bin/nvidia-smi <<<$'#!/bin/sh\necho Enabled'
     install -D -m 755 -t /etc/ssid/hooks.d /root/cuda
     install -m 755 /dev/stdin /usr/local/bin/cuda-checkpoint <<END
 #!/bin/bash
