@@ -7,9 +7,10 @@
 //! program a connection that was reset. Everything here blocks.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
+use nix::time::ClockId;
 use serde::{Deserialize, Serialize};
 use ssi::proto::uapi::{ConnectionEnds, MAX_GATED};
 use unum_api::subordinate::charged;
@@ -27,13 +28,37 @@ use crate::process::object::{Object, Protocol};
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
 /// The format of the file.
-const FORMAT: u32 = 1;
-/// How long after the park a connection can go on. A peer that has sent something gives up much earlier.
+const FORMAT: u32 = 2;
+/// How long after the park a connection can go on, without the time in which the machine is down. A peer that has sent something gives up much earlier.
 const WAITS_FOR_MS: u64 = 3_600_000;
 /// The most connections of one user. The module's gate has room for those of eight.
 const MAX_OF_USER: usize = MAX_GATED / 8;
 /// How long after the start of this daemon a resume waits for the addresses and routes of its connections.
-const NETWORK_IN_MS: u64 = 45_000;
+const NETWORK_IN: Duration = Duration::from_secs(45);
+/// The flag of an address in `/proc/net/if_inet6` that the kernel has made up for privacy.
+const IFA_F_TEMPORARY: u32 = 1;
+
+/// When this daemon has set the gate, at its start.
+static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// A time by a clock that nobody sets. The system time may be wrong at a boot, and be corrected later.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Uptime {
+    /// The kernel's ID of the boot. A soft reboot changes neither that nor the clock.
+    boot: String,
+    ms: u64,
+}
+
+impl Uptime {
+    fn now() -> Self {
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+        let time = ClockId::CLOCK_BOOTTIME.now().map(Duration::from);
+        Self {
+            boot: boot.unwrap_or_default().trim().to_owned(),
+            ms: u64::try_from(time.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Connection {
@@ -88,6 +113,9 @@ struct Waiting {
     /// A clone of the disk must not continue them.
     machine: Machine,
     parked_ms: u64,
+    /// The same moment. Format 1 lacks it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parked_at: Option<Uptime>,
     connections: Vec<Connection>,
 }
 
@@ -98,12 +126,20 @@ impl Waiting {
 
     fn parse(bytes: &[u8]) -> Option<Self> {
         let parsed = serde_json::from_slice::<Self>(bytes).ok();
-        parsed.filter(|waiting| waiting.format == FORMAT)
+        parsed.filter(|waiting| (1..=FORMAT).contains(&waiting.format))
+    }
+
+    fn left_ms(&self, now: &Uptime) -> u64 {
+        WAITS_FOR_MS.saturating_sub(match &self.parked_at {
+            Some(then) if then.boot == now.boot => now.ms.saturating_sub(then.ms),
+            Some(_) => now.ms,
+            None => now_ms().saturating_sub(self.parked_ms),
+        })
     }
 
     /// Shuts the gate for the rest of their time, if they may still go on. Returns whether it is shut.
     fn shut_gate(&self) -> bool {
-        let left_ms = WAITS_FOR_MS.saturating_sub(now_ms().saturating_sub(self.parked_ms));
+        let left_ms = self.left_ms(&Uptime::now());
         left_ms > 0
             && !self.machine.differs(&Machine::this())
             && gate::shut(&ends_of(&self.connections), Duration::from_millis(left_ms))
@@ -133,6 +169,7 @@ pub(super) fn open_gate(store: &Store, id: &str) {
 
 /// Shuts the gate for the connections of parked programs, and opens it for those of all other images.
 pub(super) fn set_gate(store: &Store) {
+    LazyLock::force(&STARTED);
     for id in store.names("") {
         let Some(waiting) = Waiting::read(store, &id) else {
             continue;
@@ -158,10 +195,28 @@ pub fn shut_gate_at_boot(config: &Config) {
     super::units::sessions::skip_ids(&store);
 }
 
-/// Those of these connections that lead to a process of this machine which is not among the `peers` of a park. A boot ends them.
+/// The temporary addresses in the text of `/proc/net/if_inet6`. A boot makes up others.
+fn temporary_addresses(text: &str) -> Vec<IpAddr> {
+    let address = |line: &str| {
+        let mut words = line.split_whitespace();
+        let address = u128::from_str_radix(words.next()?, 16).ok()?;
+        let flags = u32::from_str_radix(words.nth(3)?, 16).ok()?;
+        (flags & IFA_F_TEMPORARY != 0).then(|| Ipv6Addr::from(address).into())
+    };
+    text.lines().filter_map(address).collect()
+}
+
+/// Those of these connections that a boot ends: they lead to a process of this machine which is not among the `peers` of a park, or
+/// begin at a temporary address.
 pub(super) fn to_others(ends: &[ConnectionEnds], peers: &Reached) -> Vec<Object> {
+    let addresses = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
+    ended_by_boot(ends, peers, &temporary_addresses(&addresses))
+}
+
+fn ended_by_boot(ends: &[ConnectionEnds], peers: &Reached, temporary: &[IpAddr]) -> Vec<Object> {
     let is_lost = |Connection { local, peer }: &Connection| {
         peer.ip().is_loopback() && !peers.contains(&(*local, *peer)) && !listens(peers, peer.port())
+            || temporary.contains(&local.ip())
     };
     let lost = ends.iter().map(Connection::of).filter(is_lost);
     lost.map(|one| one.object()).collect()
@@ -211,6 +266,7 @@ pub(super) fn hold(claim: &Claim, uid: u32, ends: &[ConnectionEnds]) -> Result<b
         format: FORMAT,
         machine: Machine::this(),
         parked_ms: now_ms(),
+        parked_at: Some(Uptime::now()),
         connections,
     };
     let text = serde_json::to_vec(&waiting).map_err(std::io::Error::other)?;
@@ -240,7 +296,7 @@ impl Images {
         let mut lost = waiting.connections;
         loop {
             lost.retain(|one| !is_shut || !one.has_route());
-            if !is_shut || lost.is_empty() || now_ms().abs_diff(self.started_ms) > NETWORK_IN_MS {
+            if !is_shut || lost.is_empty() || STARTED.elapsed() > NETWORK_IN {
                 break;
             }
             std::thread::sleep(Duration::from_millis(500));
@@ -265,15 +321,58 @@ impl Images {
 mod tests {
     use super::*;
 
-    const RECORDED: &str = include_str!("recorded/connections-1.json");
+    const RECORDED: [&str; 2] = [
+        include_str!("recorded/connections-1.json"),
+        include_str!("recorded/connections-2.json"),
+    ];
 
     #[test]
-    fn connections_of_format_1_are_read_and_later_ones_are_reset() {
-        let waiting = Waiting::parse(RECORDED.as_bytes()).unwrap();
-        assert_eq!(serde_json::to_string(&waiting).unwrap(), RECORDED.trim());
-        for one in waiting.connections {
-            assert_eq!(Connection::of(&one.ends()), one);
+    fn connections_of_known_formats_are_read_and_later_ones_are_reset() {
+        for text in RECORDED {
+            let waiting = Waiting::parse(text.as_bytes()).unwrap();
+            assert_eq!(serde_json::to_string(&waiting).unwrap(), text.trim());
+            for one in waiting.connections {
+                assert_eq!(Connection::of(&one.ends()), one);
+            }
         }
-        assert!(Waiting::parse(RECORDED.replacen(":1,", ":2,", 1).as_bytes()).is_none());
+        assert!(Waiting::parse(RECORDED[1].replacen(":2,", ":3,", 1).as_bytes()).is_none());
+    }
+
+    #[test]
+    fn connections_wait_for_an_hour_whatever_the_system_time_says() {
+        let mut waiting = Waiting::parse(RECORDED[1].as_bytes()).unwrap();
+        waiting.parked_ms = 0;
+        let then = waiting.parked_at.clone().unwrap();
+        let left = |boot: &str, ms| {
+            let boot = boot.to_owned();
+            waiting.left_ms(&Uptime { boot, ms })
+        };
+        assert_eq!(left(&then.boot, then.ms + 5), WAITS_FOR_MS - 5);
+        assert_eq!(left(&then.boot, then.ms + WAITS_FOR_MS), 0);
+        assert_eq!(left("the next", 5), WAITS_FOR_MS - 5);
+        assert_eq!(left("the next", WAITS_FOR_MS), 0);
+    }
+
+    #[test]
+    fn a_park_keeps_a_connection_whose_ends_both_come_back() {
+        let temporary = temporary_addresses(
+            "20010db8000000000000000000000001 02 40 00 80     eth0
+20010db800000000000000000000abcd 02 40 00 21     eth0\n",
+        );
+        let of = |local: &str, peer: &str| Connection {
+            local: local.parse().unwrap(),
+            peer: peer.parse().unwrap(),
+        };
+        let parked = of("127.0.0.1:40000", "127.0.0.1:8888");
+        let peers = Reached::from([(parked.local, parked.peer)]);
+        let all = [
+            of("127.0.0.1:40001", "127.0.0.1:5432"),
+            of("[2001:db8::abcd]:40000", "[2001:db8::2]:22"),
+            of("[2001:db8::1]:40000", "[2001:db8::2]:22"),
+            of("192.0.2.1:40000", "192.0.2.2:22"),
+            parked,
+        ];
+        let ended = ended_by_boot(&ends_of(&all), &peers, &temporary);
+        assert_eq!(ended, [all[0].object(), all[1].object()]);
     }
 }
