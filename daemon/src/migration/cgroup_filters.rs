@@ -114,7 +114,9 @@ fn rules(settings: &[Setting]) -> BTreeSet<String> {
 }
 
 /// The attach types of the programs on a cgroup and above it, and whether it has `RestrictFileSystems=`.
-fn ask_kernel(cgroup: &str) -> io::Result<(BTreeSet<u32>, bool)> {
+type Attached = io::Result<(BTreeSet<u32>, bool)>;
+
+fn ask_kernel(cgroup: &str) -> Attached {
     let (mut attached, mut ids) = (BTreeSet::new(), Vec::new());
     // Programs at the top are for the whole machine.
     for group in Path::new(cgroup)
@@ -150,12 +152,15 @@ fn ask_kernel(cgroup: &str) -> io::Result<(BTreeSet<u32>, bool)> {
 
 /// The restrictions that a cgroup has from the slices of `uid`, or else one that no guest can have. For a process that returns
 /// `into_unit`, systemd makes all again that it knows of. Blocks.
-fn of_cgroup(cgroup: &str, uid: u32, into_unit: bool) -> Result<BTreeSet<String>, String> {
-    let mut attached = match ask_kernel(cgroup) {
+fn of_cgroup(
+    cgroup: &str,
+    found: Attached,
+    uid: u32,
+    into_unit: bool,
+) -> Result<BTreeSet<String>, String> {
+    let mut attached = match found {
         Ok((attached, is_restricted)) if into_unit || !is_restricted => attached,
         Ok(_) => return Err("filters it by RestrictFileSystems=".to_owned()),
-        // Host tests have no right to ask.
-        Err(_) if cfg!(test) => BTreeSet::new(),
         Err(e) => return Err(format!("cannot be examined for filters: {e}")),
     };
     if attached.is_empty() {
@@ -187,13 +192,25 @@ fn of_cgroup(cgroup: &str, uid: u32, into_unit: bool) -> Result<BTreeSet<String>
 /// # Errors
 /// A refusal, if one of them would be less confined on any other node.
 pub fn needed_by(pids: &[u32], into_unit: bool) -> Result<Vec<String>, Failure> {
+    // Host tests have no right to ask the kernel.
+    match cfg!(test) {
+        true => needed_with(|_| Ok(Default::default()), pids, into_unit),
+        false => needed_with(ask_kernel, pids, into_unit),
+    }
+}
+
+fn needed_with(
+    ask: fn(&str) -> Attached,
+    pids: &[u32],
+    into_unit: bool,
+) -> Result<Vec<String>, Failure> {
     let uid = pids.first().and_then(|root| wrappers::owner_of(*root));
     let (mut seen, mut needed) = (BTreeSet::new(), BTreeSet::new());
     for &pid in pids {
         let cgroup = proc::cgroup(pid);
         if seen.insert(cgroup.clone()) {
             needed.extend(
-                of_cgroup(&cgroup, uid.unwrap_or(0), into_unit).map_err(|what| {
+                of_cgroup(&cgroup, ask(&cgroup), uid.unwrap_or(0), into_unit).map_err(|what| {
                     Failure::of_member(Reason::Confined, pid, &format!("its cgroup {what}"))
                 })?,
             );
@@ -216,4 +233,24 @@ pub fn must_have(own: NodeId, uid: u32, needed: &[String]) -> Result<(), Failure
     let differs = |rule| Failure::refused(Reason::Confined, format!("{own} differs in {rule}"));
     let first = here.symmetric_difference(&needed).next();
     first.map_or(Ok(()), |rule| Err(differs(rule)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_stays_unless_its_filters_are_known() {
+        let said = |ask, into_unit| {
+            let needed = needed_with(ask, &[std::process::id()], into_unit);
+            needed.map_err(|refusal| refusal.to_string())
+        };
+        for into_unit in [false, true] {
+            let refusal = said(|_| Err(ErrorKind::PermissionDenied.into()), into_unit);
+            assert!(refusal.unwrap_err().contains("cannot be examined"));
+            assert_eq!(said(|_| Ok(([].into(), false)), into_unit), Ok(Vec::new()));
+        }
+        let refusal = said(|_| Ok(([].into(), true)), false);
+        assert!(refusal.unwrap_err().contains("RestrictFileSystems="));
+    }
 }

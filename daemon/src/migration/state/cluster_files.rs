@@ -6,17 +6,21 @@ use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 
 use super::{State, Target, Tree};
-use crate::migration::intent::Medium;
+use crate::migration::intent::{Intent, Medium};
 use crate::migration::plan::Plan;
 use crate::process::mounts;
 
 /// The path of one such file.
 pub(crate) struct ClusterFiles(Option<String>);
 
+/// In a live move, the files are descriptors like any other.
+fn is_stored(intent: Intent) -> bool {
+    intent.to != Medium::Node
+}
+
 impl State for ClusterFiles {
     fn survey(tree: &Tree) -> Result<Self, Failure> {
-        // In a live move, they are descriptors like any other.
-        if tree.intent().to == Medium::Node {
+        if !is_stored(tree.intent()) {
             return Ok(Self(None));
         }
         let found = tree.pids.iter().zip(tree.open()).find_map(|(pid, open)| {
@@ -39,7 +43,7 @@ impl State for ClusterFiles {
     #[cfg(test)]
     fn examples(table: &mut super::Examples) {
         table.row("an open file of `/ssi` in an image", |intent, _| {
-            Self((intent.to != Medium::Node).then(|| "/ssi/locks/a".into()))
+            Self(is_stored(intent).then(|| "/ssi/locks/a".into()))
         });
     }
 }

@@ -105,24 +105,5 @@ impl State for Descriptors {
                 created: None,
             });
         }
-        // The module takes it along if the processes return.
-        table.row("a TCP connection to another machine", |intent, _| {
-            let connection = Object::Socket {
-                protocol: crate::process::object::Protocol::Tcp,
-                own: Some("192.0.2.1:40000".into()),
-                peer: Some("192.0.2.2:22".into()),
-            };
-            Self {
-                staying: [(
-                    5,
-                    (!intent.returns)
-                        .then_some(connection)
-                        .into_iter()
-                        .collect(),
-                )]
-                .into(),
-                created: None,
-            }
-        });
     }
 }

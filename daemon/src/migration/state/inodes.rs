@@ -8,10 +8,15 @@ use unum_api::failure::Failure;
 
 use super::{Stage, State, Target, Tree};
 use crate::migration::carry::Scope;
-use crate::migration::intent::Medium;
+use crate::migration::intent::{Intent, Medium};
 use crate::migration::plan::{Fate, Plan, inodes};
 
 pub(crate) struct Inodes(BTreeSet<String>);
+
+/// Whether the processes get other local disks.
+fn changes_disks(intent: Intent) -> bool {
+    intent.to != Medium::Disk
+}
 
 impl State for Inodes {
     fn stage() -> Stage {
@@ -21,7 +26,7 @@ impl State for Inodes {
     fn survey(tree: &Tree) -> Result<Self, Failure> {
         // The pass over the temporary files looks for them again while the processes stand still.
         let is_found_later = tree.selection.files == Some(Scope::All);
-        if is_found_later || tree.selection.is_unstarted || tree.intent().to == Medium::Disk {
+        if is_found_later || tree.selection.is_unstarted || !changes_disks(tree.intent()) {
             return Ok(Self(BTreeSet::new()));
         }
         Ok(Self(inodes::losses(&tree.pids, false)))
@@ -38,7 +43,7 @@ impl State for Inodes {
     fn examples(table: &mut super::Examples) {
         table.row("the walk of `find` through a local disk", |intent, _| {
             Self(BTreeSet::from_iter(
-                (intent.to != Medium::Disk).then(|| "the walk of find".into()),
+                changes_disks(intent).then(|| "the walk of find".into()),
             ))
         });
     }
