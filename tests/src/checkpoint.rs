@@ -4,6 +4,7 @@
 
 mod crash;
 mod crowd;
+mod kept;
 pub mod login;
 mod owners;
 mod park;
@@ -98,6 +99,7 @@ pub fn tests() -> Vec<Test> {
         .chain(crowd::tests())
         .chain(crash::tests())
         .chain(owners::tests())
+        .chain(kept::tests())
         .chain(park::tests())
         .chain(pause::tests())
         .chain(reboot::tests())

@@ -3,8 +3,11 @@
 //! A job takes the limits of its scope or unit along. This file finds them at the source; [`place`] applies them at the target. Blocks.
 
 mod create;
+mod firewall;
 pub(crate) mod place;
+mod time;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 
@@ -12,11 +15,12 @@ use prost::Message;
 use twox_hash::XxHash3_128;
 
 pub(crate) use self::create::join;
+use self::create::properties;
+use self::time::{TIME_LEFT, TimeLimit};
 use crate::base::machine;
+use crate::migration::intent::Intent;
 use crate::migration::plan::counters::number;
-use crate::process::cgroup_limits::{
-    Limits, directory, has_time_limit, levels, limited_levels, set_on,
-};
+use crate::process::cgroup_limits::{Limits, directory, levels, limited_levels, set_on};
 use crate::process::proc;
 use crate::transport::messages::plan::{Cgroup, Origin};
 
@@ -101,11 +105,39 @@ fn limits_of(cgroup: &str) -> Limits {
     lowest
 }
 
+/// Takes the limits that no new cgroup can get out of those of `cgroup`. Returns the first of them, for people.
+fn take_unfit(limits: &mut Limits, cgroup: &str, intent: Intent) -> Option<String> {
+    let is_unfit = |file: &String, text: &mut String| {
+        // Another node has other disks. The lines of several levels are not combined.
+        let mut limiting = levels(cgroup).filter(|level| set_on(level).contains_key(file));
+        file == "io.max" && (!intent.returns || limiting.nth(1).is_some())
+            || properties(&[(file.clone(), text.clone())].into()).is_none()
+    };
+    let unfit = Vec::from_iter(limits.extract_if(.., is_unfit));
+    unfit.first().map(|(file, _)| match file.as_str() {
+        "io.max" => "the I/O limits".to_owned(),
+        file => format!("the {}", file.escape_debug()),
+    })
+}
+
 /// Describes a cgroup without its processes. `None` if it has no limits of its own.
-pub(super) fn describe(cgroup: &str) -> Option<Cgroup> {
-    let limited = limited_levels(cgroup);
+pub(super) fn describe(cgroup: &str, intent: Intent) -> Option<Cgroup> {
+    let (time, walled) = (TimeLimit::of(cgroup, intent), firewall::named_level(cgroup));
+    let mut limited = limited_levels(cgroup);
+    limited.extend(time.iter().map(|time| time.level).chain(walled));
+    limited.sort_by_key(|level| Reverse(level.len()));
+    limited.dedup();
     let origin = origin_of(limited.first()?, cgroup)?;
     let mut limits = limits_of(cgroup);
+    let mut lost = take_unfit(&mut limits, cgroup, intent)
+        .map(|what| format!("{what} of {}", name(&origin.path)))
+        .or_else(|| Some(format!("the firewall rules for {}", name(walled?))));
+    if let Some(TimeLimit { level, left_us }) = time {
+        match left_us {
+            Some(left) => drop(limits.insert(TIME_LEFT.to_owned(), left.to_string())),
+            None => lost = Some(format!("the RuntimeMaxSec of {}", name(level))),
+        }
+    }
     let anonymous = number(&read(cgroup, "memory.stat"), "anon").unwrap_or(0);
     Some(Cgroup {
         private_bytes: anonymous
@@ -113,14 +145,7 @@ pub(super) fn describe(cgroup: &str) -> Option<Cgroup> {
                 .trim()
                 .parse()
                 .unwrap_or(0),
-        // Devices have other numbers on another node, and after a boot.
-        lost: limits
-            .remove("io.max")
-            .map(|_| format!("the I/O limits of {}", name(&origin.path)))
-            .or_else(|| {
-                let unit = limited.iter().find(|level| has_time_limit(level))?;
-                Some(format!("the RuntimeMaxSec of {}", name(unit)))
-            }),
+        lost,
         outer: limited.get(1).map(|outer| name(outer)),
         origin,
         present: cgroup.to_owned(),
@@ -130,7 +155,7 @@ pub(super) fn describe(cgroup: &str) -> Option<Cgroup> {
 }
 
 /// The cgroups of the processes that move, which are `roots` and their descendants. Empty if none has limits.
-pub(crate) fn of(roots: &[u32], pids: &[u32]) -> Vec<Cgroup> {
+pub(crate) fn of(roots: &[u32], pids: &[u32], intent: Intent) -> Vec<Cgroup> {
     let moving = BTreeSet::from_iter(pids);
     // The first is for the processes without limits.
     let mut all = vec![Cgroup::default()];
@@ -142,7 +167,7 @@ pub(crate) fn of(roots: &[u32], pids: &[u32]) -> Vec<Cgroup> {
                 let index = indexes
                     .entry(proc::cgroup(pid))
                     .or_insert_with_key(|cgroup| {
-                        describe(cgroup).map_or(0, |group| insert(&mut all, group))
+                        describe(cgroup, intent).map_or(0, |group| insert(&mut all, group))
                     });
                 tree.push((pid, *index));
             }
@@ -161,6 +186,9 @@ pub(crate) fn of(roots: &[u32], pids: &[u32]) -> Vec<Cgroup> {
     }
     if all[0].members.is_empty() {
         all.remove(0);
+    }
+    for group in &mut all {
+        group.needs_force = intent.returns && group.lost.is_some();
     }
     all
 }
@@ -186,10 +214,15 @@ fn insert(all: &mut Vec<Cgroup>, group: Cgroup) -> usize {
 
 /// What is different about these cgroups on any target, for people.
 pub(crate) fn notes(all: &[Cgroup]) -> Vec<String> {
-    let lost = all
-        .iter()
-        .flat_map(|group| &group.lost)
-        .map(|what| format!("it loses {what}"));
+    let lost = all.iter().filter_map(|group| {
+        let what = group.lost.as_ref()?;
+        Some(match group.needs_force {
+            true => format!(
+                "it cannot get {what} again, and so resumes only with an administrator's --force"
+            ),
+            false => format!("it loses {what}"),
+        })
+    });
     let unshared = all
         .iter()
         .flat_map(|group| &group.outer)

@@ -13,6 +13,7 @@ use std::{fs, io};
 use tokio::time::{Instant, sleep};
 use unum_api::failure::Failure;
 
+use super::intent::Intent;
 use super::user_scope::{CGROUPS, Creator, UserScope};
 use super::{cgroup_filters, cgroups, logins};
 use crate::process::cgroup_limits::members;
@@ -260,7 +261,7 @@ pub(super) async fn leave(pids: Vec<u32>, is_admin: bool) -> Result<Claim, Failu
         let stuck = |e: io::Error| Failure::Unavailable(format!("it cannot leave its unit: {e}"));
         let change = Change::begin(&unit.service, main, scope).map_err(stuck)?;
         let unit_cgroup = cgroup.clone();
-        let limits = blocking(move || cgroups::describe(&unit_cgroup)).await?;
+        let limits = blocking(move || cgroups::describe(&unit_cgroup, Intent::DRAIN)).await?;
         if limits.is_none() && matches!(scope.open(), Ok(None)) {
             Creator::default().create(scope, main).await;
         }

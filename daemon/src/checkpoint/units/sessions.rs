@@ -17,7 +17,7 @@ use crate::checkpoint::wait;
 use crate::migration::logins::{self, SESSIONS};
 use crate::migration::units::transfer;
 use crate::process::service::Unit;
-use crate::process::{proc, wrappers};
+use crate::process::{cgroup_limits, proc, wrappers};
 
 /// What logind is told again.
 const SETTINGS: [&str; 6] = ["SERVICE", "TYPE", "CLASS", "TTY", "REMOTE", "REMOTE_HOST"];
@@ -102,6 +102,10 @@ impl Session {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
+        // Limits that were set on the old session are on that scope now. In another one, the memory that is back would not count.
+        if !cgroup_limits::limited_levels(&first).is_empty() {
+            return Ok(());
+        }
         let scope = proc::cgroup(self.leader);
         // They may have started others by now.
         let all = || {

@@ -9,6 +9,7 @@ use prost::Message;
 use rustix::fs::{XattrFlags, setxattr};
 use zbus::zvariant::Value;
 
+use super::time::TIME_LEFT;
 use super::{ORIGIN, mark_of, read};
 use crate::migration::plan::cpus;
 use crate::migration::user_scope::{Properties, UserScope, users_are_limited};
@@ -25,6 +26,24 @@ pub(super) fn properties(limits: &Limits) -> Option<Properties> {
             "memory.high" => ("MemoryHigh", number()?),
             "memory.swap.max" => ("MemorySwapMax", number()?),
             "memory.zswap.max" => ("MemoryZSwapMax", number()?),
+            "memory.min" => ("MemoryMin", number()?),
+            "memory.low" => ("MemoryLow", number()?),
+            "memory.zswap.writeback" => ("MemoryZSwapWriteback", false.into()),
+            "memory.oom.group" => ("OOMPolicy", "kill".into()),
+            "cpu.weight" => ("CPUWeight", number()?),
+            "io.weight" => {
+                let weight = text.strip_prefix("default ")?.parse::<u64>().ok()?;
+                ("IOWeight", weight.into())
+            }
+            "io.max" => {
+                all.extend(disk_properties(text)?);
+                continue;
+            }
+            TIME_LEFT => {
+                // In a scope, the mode for guests would end no process.
+                all.push(("KillMode", "control-group".into()));
+                ("RuntimeMaxUSec", number()?)
+            }
             "pids.max" => ("TasksMax", number()?),
             "cpuset.cpus" => ("AllowedCPUs", mask(text)?.into()),
             "cpuset.mems" => ("AllowedMemoryNodes", mask(text)?.into()),
@@ -43,6 +62,26 @@ pub(super) fn properties(limits: &Limits) -> Option<Properties> {
             _ => return None,
         };
         all.push(property);
+    }
+    Some(all)
+}
+
+/// The properties for lines like `/dev/sda rbps=4096 wbps=max`.
+fn disk_properties(text: &str) -> Option<Properties> {
+    let mut all = Properties::new();
+    for line in text.lines() {
+        let (disk, bounds) = line.split_once(' ').filter(|l| l.0.starts_with("/dev/"))?;
+        for bound in bounds.split(' ').filter(|bound| !bound.ends_with("=max")) {
+            let (name, value) = match bound.split_once('=')? {
+                ("rbps", value) => ("IOReadBandwidthMax", value),
+                ("wbps", value) => ("IOWriteBandwidthMax", value),
+                ("riops", value) => ("IOReadIOPSMax", value),
+                ("wiops", value) => ("IOWriteIOPSMax", value),
+                _ => return None,
+            };
+            let value = value.parse::<u64>().ok()?;
+            all.push((name, vec![(disk.to_owned(), value)].into()));
+        }
     }
     Some(all)
 }
@@ -99,15 +138,17 @@ pub(super) fn create(
             .and_then(|()| join(cgroup, pid))
             .inspect_err(|_| drop(fs::remove_dir(directory(cgroup))))?;
     }
-    // systemd skips what the kernel lacks, and the kernel ignores a set of CPUs that the machine does not have.
+    // systemd skips what the kernel or the machine lacks, and the kernel ignores a set of CPUs that the machine does not have.
     let set = set_on(cgroup);
-    let holds = |file: &String| {
-        set.get(file).is_some_and(|value| {
-            cpus::parse(&read(cgroup, &format!("{file}.effective"))).is_subset(&cpus::parse(value))
+    let holds = |(file, wanted): &(&String, &String)| {
+        set.get(*file).is_some_and(|value| {
+            let effective = read(cgroup, &format!("{file}.effective"));
+            value.lines().count() == wanted.lines().count()
+                && cpus::parse(&effective).is_subset(&cpus::parse(value))
         })
     };
-    match limits.keys().find(|file| !holds(file)) {
-        Some(file) => Err(io::Error::other(format!("its {file} has no effect"))),
+    match limits.iter().find(|one| one.0 != TIME_LEFT && !holds(one)) {
+        Some((file, _)) => Err(io::Error::other(format!("its {file} has no effect"))),
         None => Ok(mark()?),
     }
 }
@@ -138,6 +179,8 @@ mod tests {
             ("cpu.max", "18446744073709551615 1"),
             ("cpuset.cpus", ""),
             ("cgroup.procs", "1"),
+            ("io.max", "8:0 rbps=1"),
+            ("io.weight", "default 100\n/dev/sda 50"),
         ] {
             assert!(of(file, text).is_none(), "{file} {text}");
         }

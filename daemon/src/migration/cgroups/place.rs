@@ -12,9 +12,10 @@ use std::process::{Child, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use ssi::proto::uapi::Reason;
-use unum_api::failure::Failure;
+use unum_api::failure::{Cause, Failure, Refusal};
 
 use super::create::{create, is_unit, join, properties, remove_unused};
+use super::time::TIME_LEFT;
 use super::{MAX_CGROUPS, has_too_many_tasks, limits_of, mark_of, name, origin_of, read};
 use crate::base::{command, oom};
 use crate::migration::user_scope::{UserScope, users_are_limited};
@@ -44,6 +45,20 @@ pub(crate) fn check(all: &[Cgroup]) -> Result<(), Failure> {
             "it has limits that this node does not know".to_owned(),
         )),
     }
+}
+
+/// Keeps parked processes from running without a limit that they had.
+pub(crate) fn must_shed_none(all: &[Cgroup]) -> Result<(), Failure> {
+    let waiting = all.iter().filter(|group| group.needs_force);
+    let refusal = |what| {
+        let text = format!("it cannot get {what} again; an administrator's --force does without");
+        Failure::Refused(Refusal {
+            cause: Cause::Limits,
+            ..Refusal::new(Reason::Confined, text)
+        })
+    };
+    let first = waiting.flat_map(|group| &group.lost).next();
+    first.map_or(Ok(()), |what| Err(refusal(what)))
 }
 
 /// Whether a cgroup exists, and is not about to be removed.
@@ -166,7 +181,9 @@ pub(crate) fn enter_substitute(group: &Cgroup, scope: UserScope, pid: u32) -> io
 pub(crate) fn difference(group: &Cgroup, cgroup: &str) -> Option<String> {
     let (old, new) = (name(&group.present), cgroup.escape_debug());
     let limits = limits_of(cgroup);
-    let differs = |(file, value): &(&String, &String)| limits.get(*file) != Some(*value);
+    let differs = |(file, value): &(&String, &String)| {
+        *file != TIME_LEFT && limits.get(*file) != Some(*value)
+    };
     match group
         .limits
         .iter()

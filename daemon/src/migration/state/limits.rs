@@ -37,7 +37,7 @@ impl State for Limits {
     }
 
     fn survey(tree: &Tree) -> Result<Self, Failure> {
-        Ok(Self(cgroups::of(&tree.roots(), &tree.pids)))
+        Ok(Self(cgroups::of(&tree.roots(), &tree.pids, tree.intent())))
     }
 
     fn request(&self, _: &mut Prepare, needs: &mut Needs) {
@@ -84,7 +84,7 @@ impl State for Limits {
         for (what, outer, lost) in [
             ("`MemoryMax=` of its scope", None, None),
             ("limits within those of a slice", Some("a.slice"), None),
-            ("I/O limits", None, Some("io.max")),
+            ("a firewall rule for its cgroup", None, Some("the rules")),
         ] {
             table.row(what, |_, target| {
                 target.fit.knows_cgroups = true;

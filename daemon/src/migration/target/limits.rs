@@ -145,6 +145,7 @@ impl IncomingMigrations {
             return self.receive(from, request, is_rehearsal).await;
         };
         place::check(&needs.cgroups)?;
+        place::must_shed_none(&needs.cgroups)?;
         let Prepare { token, pid, .. } = request;
         let scope = UserScope::of(&request, self.own);
         let record = self

@@ -76,6 +76,9 @@ pub struct Cgroup {
     /// The anonymous memory that is charged to it, with what is swapped out.
     #[prost(uint64, tag = "8")]
     pub private_bytes: u64,
+    /// Whether its processes are parked, and resume without what is `lost` only if an administrator forces that.
+    #[prost(bool, tag = "9")]
+    pub needs_force: bool,
 }
 
 /// The cgroup in which a job was before its first move.
