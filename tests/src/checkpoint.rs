@@ -12,6 +12,7 @@ mod pause;
 mod protect;
 mod reboot;
 pub(crate) mod recorded;
+mod resumable;
 mod saved;
 mod stopped;
 mod unnoticed;
@@ -104,6 +105,7 @@ pub fn tests() -> Vec<Test> {
         .chain(pause::tests())
         .chain(reboot::tests())
         .chain(unnoticed::tests())
+        .chain(resumable::tests())
         .chain(saved::tests())
         .chain(stopped::tests())
         .chain(protect::tests())
