@@ -2,6 +2,8 @@
 
 //! Processes that can go to no node or disk, and hold back the program that has started them, such as a job on a GPU in a tmux.
 
+use std::collections::BTreeSet;
+
 use ssi::proto::uapi::Reason;
 use unum_api::failure::{Cause, Failure, Refusal};
 
@@ -12,6 +14,7 @@ use crate::migration::companions::{Companions, MAX_OMITTED};
 use crate::migration::intent::Intent;
 use crate::placement::About;
 use crate::placement::reports::{ToCaller, ending, send_all, stays, warns_user};
+use crate::process::job::watchers;
 use crate::process::programs::Program;
 use crate::process::{job, mounts, proc};
 use crate::this_node::blocking;
@@ -39,6 +42,44 @@ struct Unmovable {
     refusal: Refusal,
     /// The first of the processes that are ended with it. Before a reboot, that is the first of its [job].
     top: u32,
+}
+
+/// What was found in a program.
+struct Examined {
+    program: Program,
+    all: Vec<Unmovable>,
+    /// If these are to be ended: the report about the rest, or why that would stay, too.
+    target: Option<Result<Drained, Failure>>,
+}
+
+impl Examined {
+    /// Those that end whatever becomes of others. A tracer may end first, and set its tracee free.
+    fn doomed(&self) -> impl Iterator<Item = &Unmovable> {
+        let is_doomed = |one: &&Unmovable| one.refusal.reason != Reason::Traced;
+        self.all.iter().filter(is_doomed)
+    }
+}
+
+/// The jobs that would take the end of an unmovable job of their user for its completion. Blocks.
+fn watchers_in(examined: &[Examined]) -> Vec<Unmovable> {
+    let mut found = Vec::new();
+    for uid in BTreeSet::from_iter(examined.iter().map(|one| one.program.uid)) {
+        let own = examined.iter().filter(|one| one.program.uid == uid);
+        let roots = Vec::from_iter(own.clone().map(|one| one.program.pid));
+        let doomed = Vec::from_iter(own.flat_map(Examined::doomed));
+        let jobs = Vec::from_iter(doomed.iter().map(|one| (one.pid, one.top)));
+        for watcher in watchers::find(&jobs, &roots) {
+            let mut refusal = doomed[watcher.job].refusal.clone();
+            refusal.text = format!("it waits for process {}, which cannot be kept", watcher.of);
+            found.push(Unmovable {
+                pid: watcher.pid,
+                comm: proc::comm(watcher.pid),
+                refusal,
+                top: watcher.first,
+            });
+        }
+    }
+    found
 }
 
 /// The process to which the refusal of `root` is due, if neither time, another target nor a convoy would help.
@@ -153,13 +194,29 @@ impl Destination<'_> {
         if !ends && !plan.dry_run {
             return programs;
         }
-        let mut rest = Vec::new();
+        let mut examined = Vec::new();
         for program in programs {
             let all = self.all_unmovable(program.pid, plan).await;
             let mut target = None;
             if ends && all.first().is_some_and(|one| one.top != program.pid) {
                 target = Some(self.find_room(&program, &all).await);
             }
+            examined.push(Examined {
+                program,
+                all,
+                target,
+            });
+        }
+        if ends && plan.until_boot && self.is_open() {
+            examined = end_together(examined, plan.dry_run, to).await;
+        }
+        let mut rest = Vec::new();
+        for Examined {
+            program,
+            all,
+            target,
+        } in examined
+        {
             let reports = match target.transpose() {
                 Err(Failure::NoProcess(_)) => Vec::new(),
                 Err(f) => {
@@ -241,6 +298,33 @@ impl Destination<'_> {
         }
         found
     }
+}
+
+/// Before a reboot, ends the unmovable jobs together with their watchers. A dry run only names the watchers. Returns the programs of
+/// which something is left.
+async fn end_together(examined: Vec<Examined>, is_dry: bool, to: &ToCaller) -> Vec<Examined> {
+    let find = move || (watchers_in(&examined), examined);
+    let (watchers, mut examined) = blocking(find).await.unwrap_or_default();
+    let has_rest = |one: &&Examined| !is_dry && matches!(one.target, Some(Ok(_)));
+    let jobs = Vec::from_iter(examined.iter().filter(has_rest).flat_map(Examined::doomed));
+    let verb = if is_dry { "would end" } else { "has ended" };
+    let losses = jobs.iter().copied().chain(&watchers);
+    let reports = Vec::from_iter(losses.map(|one| one.loss(verb)));
+    if !is_dry {
+        for report in &reports {
+            tracing::warn!("{}", report.warning.escape_debug());
+        }
+        let named = |one: &Unmovable| (one.pid, one.top);
+        let jobs = Vec::from_iter(jobs.into_iter().map(named));
+        job::end_together(&jobs, &Vec::from_iter(watchers.iter().map(named))).await;
+    }
+    send_all(to, reports).await;
+    examined.retain(|one| {
+        watchers
+            .iter()
+            .all(|watcher| watcher.top != one.program.pid)
+    });
+    examined
 }
 
 fn pids(all: &[Unmovable]) -> Vec<u32> {

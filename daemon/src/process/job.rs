@@ -2,6 +2,8 @@
 
 //! The job to which a process belongs: the scripts that wait for it, and would go on with their next steps if it were ended.
 
+pub mod watchers;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -46,24 +48,55 @@ pub fn first_of(mut pid: u32, root: u32) -> u32 {
     pid
 }
 
-/// Keeps all that waits for `pid` from going on, before that is ended. `first` is the first process of its job. The scripts above it and
-/// the other commands of the job's pipeline are killed, and the shell drops the rest of its command line, as after Ctrl-C.
-pub fn end_waiters(pid: u32, first: u32) {
-    let Some(job) = Stat::of(first) else { return };
+/// All that waits for `pid`, whose job begins with `first`: the scripts above it and the other commands of the job's pipeline. Also the
+/// shell, if it would go on with its command line.
+fn waiters(pid: u32, first: u32) -> (Vec<u32>, Option<u32>) {
+    let Some(job) = Stat::of(first) else {
+        return (Vec::new(), None);
+    };
     let (above, own) = (proc::ancestors(pid), proc::family(pid));
     // Parents come before their children.
     let mut waiters = proc::family(first);
     waiters.retain(|one| *one != pid && above.contains(one));
-    if let Some(shell) = Stat::of(job.parent).filter(|shell| controls(shell, &job)) {
-        // Otherwise the command line is that of another job.
-        if [job.group, shell.group].contains(&shell.foreground) {
-            signal(job.parent, Signal::SIGINT);
-        }
-        let is_of_job = |one: &u32| Stat::of(*one).is_some_and(|one| one.group == job.group);
-        let others = proc::family(job.parent).into_iter().filter(is_of_job);
-        waiters.extend(others.filter(|one| !own.contains(one)));
+    let Some(shell) = Stat::of(job.parent).filter(|shell| controls(shell, &job)) else {
+        return (waiters, None);
+    };
+    let is_of_job = |one: &u32| Stat::of(*one).is_some_and(|one| one.group == job.group);
+    let others = proc::family(job.parent).into_iter().filter(is_of_job);
+    waiters.extend(others.filter(|one| !own.contains(one)));
+    // Otherwise the command line is that of another job.
+    let waits = [job.group, shell.group].contains(&shell.foreground);
+    (waiters, waits.then_some(job.parent))
+}
+
+/// Has the shell of such a job drop the rest of its command line, as after Ctrl-C. Returns the other [`waiters`].
+fn interrupt(pid: u32, first: u32) -> Vec<u32> {
+    let (waiters, shell) = waiters(pid, first);
+    if let Some(shell) = shell {
+        signal(shell, Signal::SIGINT);
     }
-    kill_together(&waiters);
+    waiters
+}
+
+/// Keeps all that waits for `pid` from going on, before that is ended. `first` is the first process of its job.
+pub fn end_waiters(pid: u32, first: u32) {
+    kill_together(&interrupt(pid, first));
+}
+
+/// Ends jobs so that none of them sees the end of another: all stand still before the first one ends. Each is named by a process and
+/// the first one of its job. The `watchers` have nothing to save, and are killed.
+pub async fn end_together(jobs: &[(u32, u32)], watchers: &[(u32, u32)]) {
+    let members =
+        |all: &[(u32, u32)]| Vec::from_iter(all.iter().flat_map(|one| proc::family(one.1)));
+    let (ending, mut killed) = (members(jobs), members(watchers));
+    for (pid, first) in jobs.iter().chain(watchers) {
+        killed.extend(interrupt(*pid, *first));
+    }
+    for pid in ending.iter().chain(&killed) {
+        signal(*pid, Signal::SIGSTOP);
+    }
+    kill_together(&killed);
+    end(&[ending, killed].concat()).await;
 }
 
 fn signal(pid: u32, signal: Signal) {
@@ -86,8 +119,8 @@ pub async fn end(pids: &[u32]) -> bool {
             .into_iter()
             .map(|pid| (pid, proc::started(pid)))
             .collect();
-        for (pid, _) in &left {
-            signals.iter().for_each(|how| signal(*pid, *how));
+        for how in signals {
+            left.iter().for_each(|one| signal(one.0, *how));
         }
         let until = Instant::now() + ENDED_IN;
         while !left.is_empty() && Instant::now() < until {
