@@ -6,17 +6,18 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use nix::fcntl::OFlag;
 use unum_api::reboot::BootFate;
+use unum_api::stat::Stat;
 
 use super::harm::{Harm, line};
 use super::{UNIT, run};
 use crate::fail::{Fail, printable};
-use crate::out;
+use crate::{out, proc};
 
 /// Has the notice for `all`, and under his UID that for each user with programs at risk.
 const NOTICES: &str = "/run/unum-reboot";
@@ -24,6 +25,8 @@ const NOTICES: &str = "/run/unum-reboot";
 const GIVEN_UP: &str = "given-up";
 /// systemd has this file while the timer exists.
 const WAITING: &str = "/run/systemd/transient/unum-reboot.timer";
+/// The names of the programs that start the shell of a login.
+const LOGINS: [&str; 3] = ["sshd-session", "sshd", "login"];
 
 /// The next moment that a text such as `Sun 03:00` means to date(1), in seconds since 1970.
 pub(super) fn parse(time: &str) -> Result<u64, Fail> {
@@ -69,11 +72,23 @@ fn write_notice(name: &str, owner: Option<u32>, text: &str) -> io::Result<()> {
     }
 }
 
-/// Writes to the terminal on which a user has typed last, unless that would have to wait.
-fn write_to_terminal(uid: u32, text: &str) -> Option<()> {
-    let all = fs::read_dir("/dev/pts").ok()?.flatten();
+/// The terminals of interactive logins. What is written to others, as to that of script(1) or `ssh -t`, may land in results.
+fn login_terminals() -> Vec<(fs::Metadata, PathBuf)> {
+    let of_shell = |seen: proc::Seen| {
+        let stat = Stat::of(seen.pid)?;
+        let is_started = LOGINS.contains(&Stat::of(stat.parent)?.comm.as_str());
+        (is_started && seen.command().starts_with('-')).then_some(u64::from(stat.terminal))
+    };
+    let devices = Vec::from_iter(proc::all().filter_map(of_shell));
+    let all = fs::read_dir("/dev/pts").into_iter().flatten().flatten();
     let all = all.filter_map(|entry| Some((entry.metadata().ok()?, entry.path())));
-    let own = all.filter(|(found, path)| found.uid() == uid && !path.ends_with("ptmx"));
+    Vec::from_iter(all.filter(|(found, _)| devices.contains(&found.rdev())))
+}
+
+/// Writes to the one of these terminals on which a user has typed last, unless they have said `mesg n` there or it would have to wait.
+fn write_to_terminal(all: &[(fs::Metadata, PathBuf)], uid: u32, text: &str) -> Option<()> {
+    let is_open = |found: &fs::Metadata| found.uid() == uid && found.mode() & 0o020 != 0;
+    let own = all.iter().filter(|(found, _)| is_open(found));
     let (_, path) = own.max_by_key(|(found, _)| found.atime())?;
     let flags = OFlag::O_NOCTTY | OFlag::O_NONBLOCK;
     let mut options = File::options();
@@ -99,11 +114,12 @@ pub(super) fn announce(at: u64, if_needed: bool, harm: &Harm) -> Result<(), Fail
             *text = format!("{text}\n{}", line(item, true));
         }
     }
+    let terminals = login_terminals();
     let write = || {
         make_directory()?;
         write_notice("all", None, &all)?;
         of_users.iter().try_for_each(|(uid, text)| {
-            write_to_terminal(*uid, text);
+            write_to_terminal(&terminals, *uid, text);
             write_notice(&uid.to_string(), Some(*uid), text)
         })
     };
