@@ -130,10 +130,10 @@ impl Process {
         started.push((pid, Arc::clone(&process.handle)));
         drop(started);
         kill_at_end_of(&watched, pid)?;
+        // If the slice or the machine runs out of memory, that costs the worker, and no program of a user.
+        fs::write(format!("/proc/{pid}/oom_score_adj"), "1000")?;
         // Unit tests leave the cgroups of their machine alone.
         if terms.is_limited && !cfg!(test) {
-            // If the slice runs out of memory, that costs the worker, and no program of the user.
-            fs::write(format!("/proc/{pid}/oom_score_adj"), "1000")?;
             process.cgroup = enter_slice(pid, user.uid)?;
         }
         let arguments = (user.clone(), terms.is_limited, enters_fuse);
