@@ -56,10 +56,13 @@ use self::error::{Result, declined, unavailable};
 pub(crate) use self::ids::reserve_at_start;
 pub(crate) use self::park::ahead::WrittenAhead;
 pub(crate) use self::park::roster::Roster;
+pub use self::restart::outdated::outdate_after_end;
 use self::store::Store;
+pub(crate) use self::units::ordering::arm_parker;
 use crate::base::audit::{Audit, DONE, Event};
 use crate::base::config::Config;
 use crate::base::machine;
+use crate::base::priority::inherited;
 use crate::base::quota::{Permit, Quota};
 use crate::base::user::User;
 use crate::migration::source::OutgoingMigrations;
@@ -100,6 +103,7 @@ pub(crate) struct Images {
     discards: expiry::Discards,
     write_back: write_back::WriteBack,
     restores: park::temporary::Restores,
+    parks: park::Parks,
     barrier: park::barrier::Barrier,
     ahead: ahead::Registry,
     fills: play::lazy::Queue,
@@ -112,11 +116,19 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The work on an image is mostly that on files, so it has a thread of its own.
+/// The work on an image is mostly that on files, so it has a thread of its own. That is none of the runtime's pool, for which the
+/// work waits: hundreds of images would leave no thread there to go on.
 async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    crate::this_node::blocking(crate::base::priority::inherited(work)).await?
+    let (runtime, work) = (tokio::runtime::Handle::current(), inherited(work));
+    let (sender, done) = tokio::sync::oneshot::channel();
+    let thread = std::thread::Builder::new().spawn(move || {
+        let _entered = runtime.enter();
+        drop(sender.send(work()));
+    });
+    thread.map_err(|e| unavailable(format!("no thread can be started: {e}")))?;
+    done.await.map_err(|e| unavailable(e.to_string()))?
 }
 
 /// Waits on such a thread.
@@ -140,6 +152,7 @@ impl Images {
             discards: expiry::Discards::default(),
             write_back: write_back::WriteBack::default(),
             restores: park::temporary::Restores::default(),
+            parks: park::Parks::default(),
             barrier: park::barrier::Barrier::default(),
             ahead: ahead::Registry::default(),
             fills: play::lazy::Queue::default(),
@@ -164,11 +177,12 @@ impl Images {
             this.outdate(|head| {
                 head.boot == this.boot
                     && (frozen.contains(&head.id)
-                        || proc::is_alive(head.pid) && proc::comm(head.pid) == head.comm)
+                        || proc::has_memory(head.pid) && proc::comm(head.pid) == head.comm)
             });
             units::leave::unmute(&this.units, &this.store);
         })
         .await;
+        self.parks.is_recovered.store(true, SeqCst);
         tokio::task::spawn_blocking(hooks::resume_interrupted);
         if self.store.settings.park_at_shutdown {
             units::ordering::start(self.units.clone());

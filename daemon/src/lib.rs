@@ -36,4 +36,4 @@ pub mod transport;
 mod volumes;
 pub mod worker;
 
-pub use checkpoint::shut_gate_at_boot;
+pub use checkpoint::{outdate_after_end, shut_gate_at_boot};

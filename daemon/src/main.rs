@@ -45,6 +45,9 @@ struct Arguments {
     /// Drop the packets for the connections of parked programs, and exit. `ssid-gate.service` does that before the network starts
     #[arg(long)]
     shut_gate: bool,
+    /// Mark the images of an interrupted park whose programs have run on, and exit. `ssid.service` does that when the daemon has ended
+    #[arg(long)]
+    outdate_images: bool,
     /// Write the manual page into this directory, and exit
     #[arg(long, value_name = "DIR", hide = true)]
     man: Option<PathBuf>,
@@ -164,6 +167,10 @@ fn prepare(arguments: &Arguments) -> anyhow::Result<Option<(Config, Reload)>> {
     };
     if arguments.shut_gate {
         ssid::shut_gate_at_boot(&config);
+        return Ok(None);
+    }
+    if arguments.outdate_images {
+        ssid::outdate_after_end(&config);
         return Ok(None);
     }
     Ok(Some((config, reload)))

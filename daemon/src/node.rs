@@ -17,6 +17,7 @@ use crate::base::config::Config;
 use crate::base::features::{self, Feature};
 use crate::base::machine;
 use crate::base::sockets::Sockets;
+use crate::checkpoint::arm_parker;
 use crate::cluster::lifecycle::{self, Environment, Lifecycle};
 use crate::frontend::{files, http, varlink};
 use crate::load::probes;
@@ -231,12 +232,14 @@ async fn serve(
         }
     });
     tokio::spawn(measure());
-    tokio::spawn(systemd::watchdog());
+    tokio::spawn(systemd::watchdog(Arc::clone(&lifecycle)));
     tokio::spawn(systemd::follow(Arc::clone(&lifecycle)));
     // Logins and cron wait until this daemon is ready.
+    let armed = tokio::task::spawn_blocking(move || arm_parker(&config.units));
     if let Ok(images) = images {
         images.restore_names().await;
     }
+    let _ = armed.await;
     systemd::ready(&lifecycle);
     let reload = Arc::new(reload);
     let on_hangup = async {

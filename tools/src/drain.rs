@@ -21,7 +21,7 @@ use crate::fail::{Fail, REFUSED, printable};
 use crate::migrate::noted;
 use crate::out::Output;
 use crate::progress::{self, Progress};
-use crate::{ask, out};
+use crate::{ask, machine, out};
 
 /// What an estimate counts for the comparison of a program's files with those of the target, and for its image.
 const MS_FOR_A_PROGRAM: u64 = 250;
@@ -75,7 +75,7 @@ pub(crate) struct Drain {
 /// Moves the programs of users away from a node.
 pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
     if a.detach_only {
-        return detach(socket, a.park, a.output);
+        return machine::with_daemon(|| detach(socket, a.park, a.output));
     }
     let parameters = DrainParameters {
         node: a.node.clone(),
@@ -183,8 +183,8 @@ pub(crate) fn why_reboot(socket: &Path, pid: u32, output: Output) -> Result<Exit
 /// All that keeps a reboot from being safe.
 #[derive(Debug, Default)]
 struct Harm {
-    /// The programs that stay or have ended, by their PIDs.
-    programs: BTreeMap<u32, String>,
+    /// The programs that stay or have ended, by their PIDs and names.
+    programs: BTreeMap<(u32, String), String>,
     warnings: Vec<String>,
     /// That of the last answer. With an older daemon, it follows from the others.
     verdict: Verdict,
@@ -196,8 +196,8 @@ impl Harm {
         self.warnings
             .extend(reply.loss.as_ref().or(reply.warning.as_ref()).cloned());
         if let Some(p) = reply.program.as_ref().filter(|p| p.to.is_none()) {
-            let text = format!("{} {} {}", p.pid, p.comm.escape_debug(), fate(p));
-            self.programs.insert(p.pid, text);
+            let text = format!("{} {}", name(p), fate(p));
+            self.programs.insert((p.pid, p.comm.clone()), text);
         }
     }
 
@@ -210,6 +210,14 @@ impl Harm {
                 .map(|text| printable(text)),
         );
         (!all.is_empty()).then(|| all.join("; "))
+    }
+}
+
+/// Its PID and name. A timer has no PID.
+fn name(program: &DrainedProgram) -> String {
+    match (program.pid, program.comm.escape_debug()) {
+        (0, comm) => comm.to_string(),
+        (pid, comm) => format!("{pid} {comm}"),
     }
 }
 
@@ -335,8 +343,7 @@ fn each_program(
 }
 
 fn describe(p: &DrainedProgram, dry_run: bool) -> String {
-    let comm = p.comm.escape_debug();
-    let who = format!("{} {comm} (user {})", p.pid, p.uid);
+    let who = format!("{} (user {})", name(p), p.uid);
     match (p.to, &p.why) {
         _ if p.parked == Some(true) => {
             format!("{who} {} parked", if dry_run { "would be" } else { "is" })

@@ -7,6 +7,7 @@
 mod harm;
 mod kexec;
 mod schedule;
+mod shutdown;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,6 +25,7 @@ use unum_api::{Node, NodesReply};
 
 use self::harm::{Accept, Harm, PROGRESS, by_user, line};
 pub(crate) use self::schedule::{given_up, notice};
+pub(crate) use self::shutdown::with_daemon;
 use crate::fail::{Fail, printable};
 use crate::out::Output;
 use crate::progress::Progress;
@@ -146,6 +148,13 @@ fn act(socket: &Path, a: &Reboot) -> Result<(), Fail> {
         .then(|| kexec::loader(kernel.as_ref()))
         .transpose()?;
     let harm = foresee(socket, kernel.as_ref())?;
+    if let Some(why) = shutdown::inhibited() {
+        if !a.dry_run && at.is_none() {
+            let text = format!("nothing has happened, because {why}");
+            return Err(Fail::refused(NOT_SAFE, text));
+        }
+        out::line(&format!("a reboot would be refused now, because {why}"))?;
+    }
     if a.dry_run {
         return Ok(());
     }
@@ -264,8 +273,7 @@ fn follow(socket: &Path) -> Result<(), Fail> {
     // A program such as unattended-upgrades may have logind delay the shutdown.
     let is_delayed =
         run(Command::new("busctl").args(PREPARING.split(' '))).is_ok_and(|said| said == "b true");
-    let jobs = run(Command::new("systemctl").arg("list-jobs"));
-    if is_delayed || jobs.is_err() || jobs.is_ok_and(|jobs| jobs.contains("shutdown.target")) {
+    if is_delayed || shutdown::is_under_way().unwrap_or(true) {
         return Ok(());
     }
     let filter = format!("_SYSTEMD_INVOCATION_ID={}", invocation.display());
@@ -277,7 +285,11 @@ fn follow(socket: &Path) -> Result<(), Fail> {
 
 /// Saves the programs, and reboots with this `verb` of systemctl. If that costs more than was accepted, they run on here instead.
 fn carry_out(socket: &Path, accept: Option<Accept>, verb: &str) -> Result<(), Fail> {
-    let nodes = ask::once::<NodesReply>(socket, "Nodes", &json!({}));
+    // Without its own number, a node would take the parked images of others for its own, and stay cordoned after an undo.
+    let nodes = patiently(|| match ask::of_cluster::<NodesReply>(socket, "Nodes") {
+        Err(fail) if fail.reason() == Some("unusable-state") => Ok(None),
+        nodes => nodes,
+    })?;
     let mut all = nodes.into_iter().flat_map(|reply| reply.nodes);
     let own = all.find(|node| node.state == "self");
     let before = parked(socket, own.as_ref())?;
@@ -301,19 +313,23 @@ fn carry_out(socket: &Path, accept: Option<Accept>, verb: &str) -> Result<(), Fa
     })
 }
 
-/// The IDs of the parked images of this machine, which is the node `own` or in no cluster. It waits for a daemon that is starting again.
-fn parked(socket: &Path, own: Option<&Node>) -> Result<BTreeSet<String>, Fail> {
+/// Asks a daemon that may be starting again.
+fn patiently<T>(ask: impl Fn() -> Result<T, Fail>) -> Result<T, Fail> {
     let began = Instant::now();
     loop {
-        match checkpoint::all_images(socket) {
+        match ask() {
             Err(_) if began.elapsed() < DAEMON_IN => sleep(Duration::from_secs(1)),
-            all => {
-                let parked = all?.into_iter().filter(|image| image.kind == "parked");
-                let here = parked.filter(|image| own.is_none_or(|own| image.node == Some(own.id)));
-                return Ok(here.map(|image| image.id).collect());
-            }
+            answer => return answer,
         }
     }
+}
+
+/// The IDs of the parked images of this machine, which is the node `own` or in no cluster.
+fn parked(socket: &Path, own: Option<&Node>) -> Result<BTreeSet<String>, Fail> {
+    let all = patiently(|| checkpoint::all_images(socket))?;
+    let parked = all.into_iter().filter(|image| image.kind == "parked");
+    let here = parked.filter(|image| own.is_none_or(|own| image.node == Some(own.id)));
+    Ok(here.map(|image| image.id).collect())
 }
 
 /// Resumes the programs that were not parked `before`, also those that a dying daemon has not reported. Brings back those that have

@@ -63,6 +63,11 @@ pub(crate) fn explain_interruption(text: String) -> io::Result<()> {
     Ok(())
 }
 
+/// Has systemd wait for this command as it does after progress.
+pub(crate) fn postpone_timeout() {
+    let _ = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(STALLED_US)]);
+}
+
 /// The bar appears with the first transfer if stderr is a terminal, and vanishes when this is dropped.
 pub(crate) struct Progress {
     output: Output,
@@ -81,7 +86,7 @@ impl Progress {
 
     pub(crate) fn show(&mut self, transfer: Transfer) {
         if self.of_nodes.insert(transfer.node, transfer) != Some(transfer) {
-            let _ = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(STALLED_US)]);
+            postpone_timeout();
         }
         let sum =
             |of: fn(&Transfer) -> u64| self.of_nodes.values().map(of).fold(0, u64::saturating_add);

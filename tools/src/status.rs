@@ -166,6 +166,7 @@ impl Status {
             let text = format!("{programs} not resumed: see `ssictl reboot status`");
             self.problems.push(text);
         }
+        self.problems.extend(boot.problems.into_iter().flatten());
         self.reboot_due |= boot.kernel.iter().any(|k| k.needs_reboot.is_some());
         self.notes.extend(machine::given_up());
         let is_untested = boot.kernel.iter().any(|k| k.untested == Some(true));

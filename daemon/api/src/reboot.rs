@@ -97,6 +97,9 @@ pub struct LastBootReply {
     /// The kernels of this machine, unless the call asks for news.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kernel: Option<crate::check::Kernel>,
+    /// Why a shutdown would not park all programs now, for people. A call that asks for news gets none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problems: Option<Vec<String>>,
 }
 
 /// A program, or a warning about one.

@@ -28,6 +28,16 @@ pub(super) fn mark(id: &str) {
     let _ = fs::create_dir_all(MARKS).and_then(|()| fs::write(Path::new(MARKS).join(id), ""));
 }
 
+/// Whether a daemon that has ended has left the program of an image standing still.
+pub(super) fn is_marked(id: &str) -> bool {
+    Path::new(MARKS).join(id).exists()
+}
+
+/// Whether it has left any.
+pub(super) fn has_marks() -> bool {
+    fs::read_dir(MARKS).is_ok_and(|mut all| all.next().is_some())
+}
+
 /// The images whose programs the last daemon has left standing still.
 pub(super) fn take_marks() -> BTreeSet<String> {
     let all = fs::read_dir(MARKS).into_iter().flatten().flatten();

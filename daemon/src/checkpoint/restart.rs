@@ -2,6 +2,7 @@
 
 //! Starts the processes of an image. Blocks.
 
+pub(super) mod outdated;
 mod start;
 pub(super) mod unused;
 
@@ -15,7 +16,6 @@ use ssi::proto::id::NodeId;
 use unum_api::failure::{Cause, Failure};
 
 use super::admit::Prospect;
-use super::connections::open_gate;
 use super::error::{Result, damaged, declined, shown};
 use super::files::aside::Aside;
 use super::files::cgroup;
@@ -76,23 +76,6 @@ impl Drop for Starting<'_> {
 }
 
 impl Images {
-    /// The programs of these images have run on, so none of them is resumed.
-    pub(super) fn outdate(&self, is_meant: impl Fn(&Head) -> bool) {
-        for head in self
-            .store
-            .heads()
-            .iter()
-            .filter(|head| head.is_once() && is_meant(head))
-        {
-            open_gate(&self.store, &head.id);
-            drop(
-                self.store
-                    .claim(&head.id, head.uid, false)
-                    .and_then(|claim| claim.amend(mark_outdated)),
-            );
-        }
-    }
-
     fn must_run_nowhere(&self, head: &Head, force: bool) -> Result<()> {
         let taken = |pid: u32, by: &str, place: &str| {
             declined(

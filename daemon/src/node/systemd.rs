@@ -20,6 +20,8 @@ use crate::module::segments;
 
 /// Pause between checks whether the status text has changed.
 const STATUS_EVERY: Duration = Duration::from_secs(2);
+/// The watchdog's time while a restart costs more than a stall. `ssid-detach.service` waits longer, so that it can try again.
+const PATIENT: Duration = Duration::from_mins(2);
 
 /// Sets another log filter, or returns the reason if it is not valid.
 pub type SetLog = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
@@ -86,14 +88,25 @@ pub fn stopping() {
 }
 
 /// Notifies the watchdog periodically that the daemon's tasks still run, if the service manager asked for that.
-pub async fn watchdog() {
-    // Twice as often as required, as sd_watchdog_enabled(3) recommends.
-    let Some(every) = sd_notify::watchdog_enabled().map(|t| t / 2) else {
+///
+/// The unit's short time is for peers, which give a silent node up. A single server has none, and a park loads memory and disk.
+pub async fn watchdog(lifecycle: Arc<Lifecycle>) {
+    let Some(configured) = sd_notify::watchdog_enabled() else {
         return;
     };
-    let mut beat = tokio::time::interval(every.max(Duration::from_millis(1)));
+    // Twice as often as required, as sd_watchdog_enabled(3) recommends.
+    let mut beat = tokio::time::interval((configured / 2).max(Duration::from_millis(1)));
+    let mut in_force = configured;
     loop {
         beat.tick().await;
+        let wanted = match lifecycle.cluster() {
+            Ok(c) if !c.node.peers().is_empty() && !c.images.is_parking() => configured,
+            _ => configured.max(PATIENT),
+        };
+        if std::mem::replace(&mut in_force, wanted) != wanted {
+            let us = wanted.as_micros().try_into().unwrap_or(u32::MAX);
+            tell(&[NotifyState::WatchdogUsec(us)]);
+        }
         tell(&[NotifyState::Watchdog]);
     }
 }

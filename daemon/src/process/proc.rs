@@ -105,6 +105,11 @@ pub fn is_alive(pid: u32) -> bool {
     Stat::of(pid).is_some_and(|stat| stat.is_alive)
 }
 
+/// Whether it has not begun to end either. A large process takes many seconds to free its memory.
+pub fn has_memory(pid: u32) -> bool {
+    fs::read_link(living(pid).join("exe")).is_ok()
+}
+
 /// Whether all user IDs of the process are `uid`.
 pub fn belongs_to(pid: u32, uid: u32) -> bool {
     uids(pid) == [uid; 4]

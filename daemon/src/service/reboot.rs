@@ -42,7 +42,9 @@ impl Caller {
     pub(crate) async fn last_boot(&self, p: LastBootParameters) -> Result<LastBootReply, Failure> {
         let (images, user) = (self.lifecycle.images().await?, self.user);
         let only_news = p.news == Some(true);
+        let checks = !only_news && self.lifecycle.config().owns_machine;
         blocking(move || LastBootReply {
+            problems: checks.then(|| images.shutdown_problems()),
             kernel: (!only_news).then(next_kernel::facts),
             ..images.last_boot(user, only_news)
         })

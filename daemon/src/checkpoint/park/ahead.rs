@@ -18,7 +18,7 @@ use crate::base::command;
 use crate::base::priority::{inherited, like_caller};
 use crate::checkpoint::ahead::{Ahead, Bounds};
 use crate::checkpoint::play::lazy::filling;
-use crate::checkpoint::{Images, lock, new_id};
+use crate::checkpoint::{Images, lock, new_id, on_thread};
 use crate::migration::plan::memory::private_bytes;
 use crate::migration::plan::parking_room::{Size, shared_memory_in_use};
 use crate::placement::reports::ToCaller;
@@ -45,6 +45,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// What was written ahead. A park finds it until this is dropped.
 pub(crate) struct WrittenAhead {
     images: Arc<Images>,
+    _under_way: Arc<()>,
     /// Watches the free memory. Without it, nothing was written.
     watch: Option<JoinHandle<()>>,
     /// Whether so much time has passed that there may be other programs now.
@@ -138,6 +139,7 @@ impl Images {
         };
         let mut written = WrittenAhead {
             images: Arc::clone(self),
+            _under_way: self.begin_park().await,
             watch: None,
             has_taken_time: false,
         };
@@ -258,9 +260,10 @@ impl Images {
                 let pass = move || {
                     one.processes
                         .keys()
-                        .for_each(|pid| one.round(&module, *pid, &bounds))
+                        .for_each(|pid| one.round(&module, *pid, &bounds));
+                    Ok(())
                 };
-                drop(blocking(inherited(pass)).await);
+                drop(on_thread(pass).await);
             }));
         }
         let sizes = all.iter().flat_map(|one| one.processes.values());

@@ -246,6 +246,7 @@ impl Images {
             stopped_ms: Some(report.stopped_ms).filter(|ms| *ms != 0),
             items,
             kernel: None,
+            problems: None,
         }
     }
 }

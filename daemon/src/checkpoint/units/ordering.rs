@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Keeps a shutdown from stopping the transient services of people before it parks them. The packages order those whose names
-//! begin with one of [`ORDERED`]. systemd has no drop-in for all transient units, so each other one gets its own.
+//! Sees to it that a shutdown parks, and stops no program before that.
+//!
+//! systemd stops units in the reverse of their order, so [`PARKER`] comes after all others. The packages order the transient services
+//! whose names begin with one of [`ORDERED`]. systemd has no drop-in for all transient units, so each other one gets its own.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -13,6 +16,7 @@ use std::time::Duration;
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
+use crate::checkpoint::{Images, lock};
 use crate::process::hold::Manager;
 use crate::process::proc;
 use crate::process::programs::TRANSIENT;
@@ -23,41 +27,84 @@ const ORDERED: [&str; 2] = ["run-", "jupyter-"];
 const DROP_IN: (&str, &str) = ("ssid-drain.conf", include_str!("../../../ssid-drain.conf"));
 /// A unit that ends within this time costs no reload.
 const SETTLED: Duration = Duration::from_secs(3);
+/// How the names of Unum's own units begin. They hold no programs.
+const OWN: [&str; 2] = ["unum-", "ssid-"];
+/// systemd has a link `invocation:NAME` here for each unit that runs.
+const RUNNING: &str = "/run/systemd/units";
+
+/// Why transient units are not being ordered.
+static TROUBLE: Mutex<Option<String>> = Mutex::new(None);
+
+fn is_daemon_of_machine() -> bool {
+    proc::cgroup(std::process::id()).ends_with("/ssid.service")
+}
+
+/// Starts [`PARKER`] without regard to its order. It parks only if it has started, and by its order it would wait for a boot that may
+/// never end. Its stop still comes first. `units` has the units of systemd. Blocks.
+pub(crate) fn arm_parker(units: &Path) {
+    let manager = Manager::new(units, None);
+    let is_idle = |state: String| ["inactive", "failed"].contains(&state.trim());
+    if is_daemon_of_machine() && manager.systemctl(&["is-active", PARKER]).is_ok_and(is_idle) {
+        drop(manager.systemctl(&["start", "--job-mode=ignore-dependencies", PARKER]));
+    }
+}
 
 /// Gives the drop-in to a unit that needs it, and returns whether it has. systemd removes it with the unit. Blocks.
 fn order(unit: &Path) -> io::Result<bool> {
     let name = unit.file_name().unwrap_or_default().to_string_lossy();
+    let begins = |all: &[&str]| all.iter().any(|prefix| name.starts_with(prefix));
+    let needs_it = name.ends_with(".timer") || name.ends_with(".service") && !begins(&ORDERED);
     let directory = unit.with_added_extension("d");
-    if !name.ends_with(".service")
-        || ORDERED.iter().any(|prefix| name.starts_with(prefix))
-        || directory.join(DROP_IN.0).exists()
-    {
+    if !needs_it || begins(&OWN) || directory.join(DROP_IN.0).exists() {
         return Ok(false);
     }
-    let text = fs::read_to_string(unit)?;
-    let mut users = text.lines().filter_map(|line| line.strip_prefix("User="));
-    if text.contains(PARKER) || users.all(|user| ["root", "0"].contains(&user)) {
+    // An order of its own might make a cycle with this one.
+    let text = String::from_utf8_lossy(&fs::read(unit)?).into_owned();
+    if text.contains(PARKER) || text.contains("ssid-drain.service") {
         return Ok(false);
     }
     fs::create_dir_all(&directory)?;
-    fs::write(directory.join(DROP_IN.0), DROP_IN.1).map(|()| true)
+    let written = fs::write(directory.join(DROP_IN.0), DROP_IN.1);
+    written.inspect_err(|_| drop(fs::remove_file(directory.join(DROP_IN.0))))?;
+    Ok(true)
 }
 
-/// Orders the transient services as they appear. Blocks for ever.
-fn follow(units: &Path) -> io::Result<()> {
-    let watch = inotify::init(CreateFlags::CLOEXEC)?;
-    inotify::add_watch(&watch, TRANSIENT, WatchFlags::CLOSE_WRITE)?;
-    let mut events = File::from(watch);
-    loop {
-        let all = fs::read_dir(TRANSIENT)?.flatten();
-        if all
-            .filter(|entry| order(&entry.path()).unwrap_or(false))
-            .count()
-            > 0
-        {
-            Manager::new(units, None).reload();
+/// Orders the transient units that there are, and returns what tells of the next one. One that fails does not hold up the others.
+fn order_all(units: &Path) -> io::Result<File> {
+    // systemd makes it only for its first transient unit.
+    fs::create_dir_all(TRANSIENT)?;
+    let watch = inotify::init(CreateFlags::CLOEXEC).and_then(|watch| {
+        inotify::add_watch(&watch, TRANSIENT, WatchFlags::CLOSE_WRITE).map(|_| File::from(watch))
+    });
+    let (mut has_changed, mut watch) = (false, watch.map_err(io::Error::from));
+    for unit in fs::read_dir(TRANSIENT)?.flatten().map(|entry| entry.path()) {
+        match order(&unit) {
+            Ok(is_new) => has_changed |= is_new,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            Err(e) => watch = Err(io::Error::other(format!("{}: {e}", unit.display()))),
         }
-        let _count = events.read(&mut [0; 4096])?;
+    }
+    if has_changed {
+        Manager::new(units, None).reload();
+    }
+    watch
+}
+
+fn note_trouble(e: &io::Error) {
+    let text = format!("a shutdown may stop transient services before it parks them: {e}");
+    if lock(&TROUBLE).replace(text.clone()).is_none() {
+        tracing::warn!("{text}");
+    }
+}
+
+/// Orders the transient units as they appear, and begins anew after a failure. Blocks for ever.
+fn follow(units: &Path) {
+    loop {
+        let next = order_all(units).and_then(|mut events| {
+            *lock(&TROUBLE) = None;
+            events.read(&mut [0; 4096])
+        });
+        drop(next.inspect_err(note_trouble));
         thread::sleep(SETTLED);
     }
 }
@@ -65,14 +112,85 @@ fn follow(units: &Path) -> io::Result<()> {
 /// Starts a thread for that once, if this daemon is that of the machine. `units` has the units of systemd.
 pub(in crate::checkpoint) fn start(units: PathBuf) {
     static STARTED: AtomicBool = AtomicBool::new(false);
-    let warn =
-        |e| tracing::warn!("a shutdown may stop transient services before it parks them: {e}");
-    if proc::cgroup(std::process::id()).ends_with("/ssid.service") && !STARTED.swap(true, Relaxed) {
+    if is_daemon_of_machine() && !STARTED.swap(true, Relaxed) {
         let thread = thread::Builder::new().name("transient-units".to_owned());
         drop(
             thread
-                .spawn(move || follow(&units).map_err(warn))
-                .map_err(warn),
+                .spawn(move || follow(&units))
+                .inspect_err(note_trouble),
         );
+    }
+}
+
+/// Those of the running units that a park needs, or that have the programs of a login.
+fn running() -> Vec<String> {
+    let all = fs::read_dir(RUNNING).into_iter().flatten().flatten();
+    let names = all.filter_map(|entry| {
+        let name = entry.file_name().into_string().ok()?;
+        name.strip_prefix("invocation:").map(str::to_owned)
+    });
+    Vec::from_iter(names.filter(|name| {
+        name == "ssid.service"
+            || name.starts_with("user@")
+            || name.starts_with("session-") && name.ends_with(".scope")
+    }))
+}
+
+/// What keeps a shutdown from parking. `shown` has the properties of [`PARKER`], and these `running` units must outlast it.
+fn obstacle(shown: &str, running: &[String]) -> Option<String> {
+    let get = |name| shown.lines().find_map(|line| line.strip_prefix(name));
+    let why = match (get("LoadState="), get("ActiveState=")) {
+        (Some("loaded"), Some("active" | "deactivating")) => {
+            let after = Vec::from_iter(get("After=").unwrap_or_default().split(' '));
+            let early = running
+                .iter()
+                .find(|unit| !after.contains(&unit.as_str()))?;
+            return Some(format!(
+                "a shutdown would stop {early} before it parks, because that lacks Before={PARKER}: install Unum's units again"
+            ));
+        }
+        (Some("loaded"), Some(state)) => {
+            format!("{PARKER} is {state}: run `systemctl restart ssid`")
+        }
+        (Some(state), _) => format!("{PARKER} is {state}"),
+        (None, _) => return Some("systemd does not say whether a shutdown would park".to_owned()),
+    };
+    Some(format!("a shutdown would park no program, because {why}"))
+}
+
+impl Images {
+    /// Why a shutdown would not park all programs now, although the administrator wants that. Blocks.
+    pub(crate) fn shutdown_problems(&self) -> Vec<String> {
+        if !self.store.settings.park_at_shutdown || !Path::new("/run/systemd/system").exists() {
+            return Vec::new();
+        }
+        let before = running();
+        let words = ["show", "--property=LoadState,ActiveState,After", PARKER];
+        let shown = Manager::new(&self.units, None).systemctl(&words);
+        let mut running = running();
+        running.retain(|unit| before.contains(unit));
+        let mut problems = Vec::from_iter(obstacle(&shown.unwrap_or_default(), &running));
+        problems.extend(lock(&TROUBLE).clone());
+        problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shutdown_parks_if_its_unit_is_active_and_stops_first() {
+        let running = ["ssid.service", "session-4.scope"].map(str::to_owned);
+        let of = |load, active, after| {
+            let shown = format!("After={after}\nLoadState={load}\nActiveState={active}\n");
+            obstacle(&shown, &running).unwrap_or_default()
+        };
+        let all = "session-4.scope cron.service ssid.service";
+        assert_eq!(of("loaded", "active", all), "");
+        assert!(of("loaded", "inactive", all).contains("park no program"));
+        assert!(of("masked", "active", all).contains("is masked"));
+        assert!(of("loaded", "active", "ssid.service").contains("stop session-4.scope"));
+        assert!(obstacle("", &running).is_some());
     }
 }
