@@ -14,6 +14,7 @@ mod reboot;
 pub(crate) mod recorded;
 mod resumable;
 mod saved;
+mod shutdown;
 mod stopped;
 mod unnoticed;
 
@@ -107,6 +108,7 @@ pub fn tests() -> Vec<Test> {
         .chain(unnoticed::tests())
         .chain(resumable::tests())
         .chain(saved::tests())
+        .chain(shutdown::tests())
         .chain(stopped::tests())
         .chain(protect::tests())
         .collect()
