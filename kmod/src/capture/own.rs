@@ -238,8 +238,8 @@ impl OwnFiles {
         area.is_some_and(|a| a.is_written_by_others())
     }
 
-    /// Whether other processes have attached System V shared memory of these processes, opened one of their named pipes, or caused
-    /// events in their inotify files, since it was written down. Nothing can keep them from that.
+    /// Whether other processes have attached System V shared memory of these processes, or opened one of their named
+    /// pipes, since it was written down. Nothing can keep them from that.
     ///
     /// # Errors
     /// [`Reason::SharedMapping`], [`Reason::FileKind`].
@@ -265,6 +265,15 @@ impl OwnFiles {
                 return Err(Refusal::named(Reason::FileKind, o.fd.into(), why));
             }
         }
+        Ok(())
+    }
+
+    /// Checks that their inotify files have got no event since they were written down. A stored program needs no such check: ssid
+    /// tells it of all later changes by the times of the files.
+    ///
+    /// # Errors
+    /// [`Reason::FileKind`].
+    pub fn must_have_no_new_event(&self) -> Judged<()> {
         for o in self.open.iter().filter(|o| o.kind == OwnKind::Inotify) {
             if !kinds::has_same_events(&o.file, &o.state)? {
                 let why = b"inotify that got an event during the move";

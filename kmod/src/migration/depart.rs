@@ -365,6 +365,7 @@ impl<'a> Ready<'a> {
     fn commit(self) -> Judged<Committed<'a>> {
         let Self { m, mut movers } = self;
         movers.must_be_alone()?;
+        movers.own.must_have_no_new_event()?;
         let root = movers.all.first().ok_or(Refusal::new(Reason::Ending))?;
         movers.own.release_address();
         let sources = movers.all.iter().filter_map(|one| one.source.as_ref());

@@ -40,12 +40,16 @@ fn contents(file: &Held) -> Result<(u64, i64)> {
 }
 
 /// Whether a file here has the length and the time of the one at the source. With the same handle of NFS it may be newer,
-/// because other machines may write to it.
+/// because other machines may write to it. Without handles, one that is only read may have grown.
 fn is_like(file: &Held, there: &PathState) -> bool {
     let slack_ns = if file.is_on_nfs() { NFS_SLACK_NS } else { 0 };
     contents(file).is_ok_and(|(bytes, changed_ns)| {
         if there.changed_ns == PathState::GROWING {
             return bytes >= there.bytes;
+        }
+        let has_grown = bytes > there.bytes && changed_ns >= there.changed_ns;
+        if has_grown && there.flags & flag::ACCMODE == 0 && !file.is_on_nfs() {
+            return true;
         }
         let is_as_old = changed_ns.abs_diff(there.changed_ns) <= slack_ns;
         match file.nfs_handle() == Some(there.handle) {
@@ -116,7 +120,7 @@ impl Kind for Path {
                 return Err(ESTALE);
             }
             held.set_flags(file.flags, flag::NONBLOCK);
-            if is_away && file.flags & flag::APPEND != 0 {
+            if is_away {
                 // Programs at its home may append, too, which was safe while they had the same client.
                 held.append_through();
             }
