@@ -6,6 +6,7 @@ mod crash;
 mod crowd;
 mod kept;
 pub mod login;
+mod logs;
 mod owners;
 mod park;
 mod pause;
@@ -109,6 +110,7 @@ pub fn tests() -> Vec<Test> {
         .chain(resumable::tests())
         .chain(saved::tests())
         .chain(shutdown::tests())
+        .chain(logs::tests())
         .chain(stopped::tests())
         .chain(protect::tests())
         .collect()

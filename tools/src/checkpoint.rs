@@ -71,6 +71,9 @@ pub(crate) struct Start {
     /// Take this file as it is, although it has changed, or do without it if it is gone. May be repeated
     #[arg(long, value_name = "FILE")]
     accept: Vec<PathBuf>,
+    /// Bring back all temporary files that were removed since, also those that it does not use
+    #[arg(long)]
+    all_files: bool,
     /// Also if the processor lacks a feature, the kernel is older, memory is short, or a node that may run it does not answer
     #[arg(long)]
     force: bool,
@@ -353,6 +356,7 @@ impl Start {
         RestartParameters {
             image,
             accept,
+            all_files: self.all_files.then_some(true),
             force: Some(self.force),
             wait: Some(self.wait),
             ..RestartParameters::default()

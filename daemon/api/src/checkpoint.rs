@@ -66,6 +66,9 @@ pub struct RestartParameters {
     pub on: Option<String>,
     /// The absolute paths of files that may have changed.
     pub accept: Option<Vec<String>>,
+    /// Also the removed temporary files that the program does not use.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub all_files: Option<bool>,
     /// Also on a processor that lacks features, and while nodes do not answer.
     pub force: Option<bool>,
     /// Answer when it has ended.

@@ -10,14 +10,18 @@ pub(super) mod common;
 mod compare;
 mod draft;
 mod foreign;
+mod large;
 pub(super) mod mount_points;
 pub(super) mod note;
 mod origins;
+mod outsiders;
 mod pinned;
 pub(super) mod plan;
 pub(super) mod rehearsal;
+pub(super) mod repeats;
 pub(super) mod restore;
 pub(super) mod rights;
+pub(super) mod rotation;
 pub(super) mod rules;
 pub(super) mod saved;
 mod sparse;
@@ -33,7 +37,7 @@ use twox_hash::XxHash3_128;
 pub(super) use self::view::View;
 use crate::worker::Remote;
 
-/// Larger files are not copied unasked, and only their two ends are compared.
+/// Larger files are not copied unasked, and [`hash`] reads only their two ends.
 const MAX_BYTES: u64 = 256 << 20;
 /// What SQLite and others append to the name of a database. With the journal of another version, it would be corrupt.
 const JOURNALS: [&[u8]; 4] = [b"-journal", b"-wal", b"-shm", b".wal"];

@@ -150,6 +150,9 @@ pub(super) struct Detail {
     /// The groups that the account had when the image was made. Format 2 lacks them.
     #[prost(uint32, repeated, tag = "34")]
     pub account_groups: Vec<u32>,
+    /// For a protected program: the files below its directories that other programs had open for writing. Format 2 lacks them.
+    #[prost(bytes = "vec", repeated, tag = "40")]
+    pub of_others: Vec<Vec<u8>>,
 }
 
 impl Detail {
@@ -213,6 +216,15 @@ pub(super) struct Open {
     /// When it was created, or 0.
     #[prost(uint64, tag = "9")]
     pub born_ns: u64,
+    /// When its inode was last changed. Format 2 lacks this field and the following ones.
+    #[prost(int64, tag = "10")]
+    pub changed_ns: i64,
+    /// The hash of all of a large file, if there was time for it.
+    #[prost(bytes = "vec", tag = "11")]
+    pub whole_hash: Vec<u8>,
+    /// Whether it is [`Use::Extended`], and another program had it open for writing, too.
+    #[prost(bool, tag = "12")]
+    pub is_shared: bool,
 }
 
 impl Open {

@@ -18,6 +18,7 @@ use unum_api::failure::Failure;
 
 use self::record::{MAX_RESTARTS, Phase, Record};
 use super::error::{Result, declined, unavailable};
+use super::files::repeats::WOULD_REPEAT;
 use super::order::Order;
 use super::{Images, lock, new_id, wait};
 use crate::base::user::User;
@@ -132,7 +133,11 @@ impl Images {
                 self.discard_later(record.uid, &record.image);
             }
         }
-        made.map(Some)
+        let mut head = made?;
+        head.notes.extend((!head.shared_logs.is_empty()).then(|| {
+            "others can append to one of its logs, which so cannot go back: after a crash it may wait for `ssictl restart`".to_owned()
+        }));
+        Ok(Some(head))
     }
 
     /// Also returns the record that was in force.
@@ -420,7 +425,8 @@ impl Images {
                 "it has no checkpoint, or was restarted {MAX_RESTARTS} times in a row"
             ))),
         };
-        let gives_up = head.is_none() || job.since.elapsed() > START_IN;
+        let would_repeat = matches!(&result, Err(e) if e.0.declined_as() == Some(WOULD_REPEAT));
+        let gives_up = head.is_none() || would_repeat || job.since.elapsed() > START_IN;
         if result.is_ok() || job.failures == 0 || gives_up {
             self.record(record.uid, "Restart", &record.pid.to_string(), &result);
         }

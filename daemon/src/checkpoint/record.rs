@@ -19,6 +19,7 @@ use super::error::{Result, declined, shown, unavailable};
 use super::files::closed::{save_journals, save_unfinished};
 use super::files::mount_points;
 use super::files::note::Noting;
+use super::files::rehearsal::must_keep_listings;
 use super::files::rights::Rights;
 use super::files::saved::{foresee_private_losses, save_temporary};
 use super::format::{Detail, Part, Use};
@@ -171,10 +172,9 @@ impl Recording<'_> {
             detail: &self.detail,
             summary,
         };
-        match self
-            .images
-            .rehearse(image, self.noting.view, &self.prospect)
-        {
+        let view = self.noting.view;
+        let checked = self.images.rehearse(image, view, &self.prospect);
+        match checked.and_then(|()| must_keep_listings(view, summary, self.plan.intent.returns)) {
             Err(e) if self.order.is_last_chance => {
                 Ok(Some(format!("it is stored, but for now {}", e.0)))
             }

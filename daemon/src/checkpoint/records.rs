@@ -69,6 +69,10 @@ pub(super) struct Summary {
     pub directories: BTreeMap<Vec<u8>, bool>,
     /// Those of them that have been listed only in part.
     pub half_listed: BTreeSet<Vec<u8>>,
+    /// The paths that inotify watches.
+    pub watched: BTreeSet<Vec<u8>>,
+    /// The paths that open files without names have had.
+    pub nameless: Vec<Vec<u8>>,
     /// The files in `/dev/shm` that the module creates.
     pub shared_names: Vec<Vec<u8>>,
     /// Whether the standard output or error of a process leads to something that stays behind, and a file can take its place.
@@ -246,12 +250,19 @@ impl Summary {
                     )
                 }));
             }
-            Some(OwnKind::Memory) => {
-                let named = fixed::<MemoryState>(state)
-                    .ok()
-                    .filter(|(state, _)| state.mode & MemoryState::NAMED != 0);
-                self.shared_names
-                    .extend(named.map(|(_, path)| path.to_vec()));
+            Some(OwnKind::Memory) => match fixed::<MemoryState>(state) {
+                Ok((state, path)) if state.mode & MemoryState::NAMED != 0 => {
+                    self.shared_names.push(path.to_vec());
+                }
+                Ok((state, path)) if state.mode & MemoryState::IN_PLACE != 0 => {
+                    self.nameless.push(path.to_vec());
+                }
+                _ => {}
+            },
+            Some(OwnKind::Inotify) => {
+                let (_, watches, _) = super::watches::parse(state)?;
+                self.watched
+                    .extend(watches.iter().map(|one| one.1.to_vec()));
             }
             Some(OwnKind::ClusterMemory | OwnKind::Attachment) => {
                 return Err(declined(

@@ -22,6 +22,7 @@ use super::files::cgroup;
 use super::files::mount_points::{must_be_mounted, own_fuse};
 use super::files::plan::Occasion;
 use super::files::rights::{self, Rights};
+use super::files::rotation::outlast;
 use super::files::rules::settle;
 use super::reader::Reader;
 use super::records::Summary;
@@ -214,6 +215,16 @@ impl Images {
         ask: &ImageRequest,
         has_rival: bool,
     ) -> Result<(Head, Option<Watched>)> {
+        outlast(|| self.restart_once(image, head, ask, has_rival))
+    }
+
+    fn restart_once(
+        self: &Arc<Self>,
+        image: &Reader<'_>,
+        head: &Head,
+        ask: &ImageRequest,
+        has_rival: bool,
+    ) -> Result<(Head, Option<Watched>)> {
         if !lock(&self.ids.starting).insert(head.pid) {
             return Err(declined(
                 "image-busy",
@@ -300,7 +311,7 @@ impl Images {
             .iter()
             .map(|id| format!("it has lost group {id}"))
             .collect();
-        notes.extend(self.restore_files(head, &ask.files)?);
+        notes.extend(self.restore_files(head, (&image.detail, &summary), ask)?);
         let prepare = || units.prepare(&self.units, &mut request, ask.force && ask.about.is_admin);
         let mounts = self.barrier.with_systemd(units.are_roots(), prepare)?;
         let mut changes = Changes {
@@ -318,6 +329,7 @@ impl Images {
             has_rival,
             accepted: ask.files.clone(),
             is_forced: ask.force,
+            wants_all_files: ask.all_files,
             is_protected: head.purpose() == Purpose::Protected,
             takes_growing_logs: self.here.module.knows_openers(),
             made_ms: head.made_ms,
@@ -343,7 +355,7 @@ impl Images {
             summary: &summary,
             knows_openers: self.here.module.knows_openers(),
         };
-        notes.extend(view.trust(rights.settle(image, ask, goes_back, &mut changes))?);
+        notes.extend(view.trust(rights.settle(image, ask, &occasion, &mut changes))?);
         let turn = goes_back
             .then(|| self.appenders.take_turn(head.pid, &image.detail))
             .transpose()?;

@@ -13,9 +13,9 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::dead::Dead;
 use super::error::Result;
-use super::format::Kept;
-use super::records::{self, Summary, outputs};
-use super::watches::{self, Lookup};
+use super::format::{Kept, Use};
+use super::records::{self, ByPath, Summary, outputs};
+use super::watches::{self, Fate, Lookup};
 use crate::transport::messages::checkpoint::Bounds;
 
 /// The number of the file that takes lost output. Those of kept files follow. The module gives out lower ones.
@@ -36,8 +36,8 @@ pub(super) struct Changes {
     pub new_paths: BTreeMap<Vec<u8>, Vec<u8>>,
     /// What paths lead to now.
     pub states: BTreeMap<Vec<u8>, PathState>,
-    /// The lengths of the logs that have become shorter.
-    pub shortened: BTreeMap<Vec<u8>, u64>,
+    /// The lengths of the logs that have become shorter, or to which others have written.
+    pub log_ends: BTreeMap<Vec<u8>, u64>,
     /// The paths of the files that must stay as they are found.
     pub pinned: BTreeSet<Vec<u8>>,
     /// Records that say with whose rights files are opened.
@@ -149,7 +149,7 @@ impl Changes {
                         None => put(out, kind, &[body]),
                     }
                 }
-                Kind::OwnFile => put(out, kind, &[&self.own_file(body, lookup)?]),
+                Kind::OwnFile => put(out, kind, &[&self.own_file(body, summary, lookup)?]),
                 Kind::OwnData => match fixed::<OwnData>(body)?.0 {
                     OwnData {
                         number,
@@ -171,7 +171,7 @@ impl Changes {
         Ok(new)
     }
 
-    /// Moves the position in a log that has become shorter to its end. The next write would leave zeros before it otherwise.
+    /// Moves the position in such a log to its end. The next write would leave zeros before it otherwise, or overwrite lines.
     fn rewind(&self, body: &[u8], summary: &Summary) -> Result<Vec<u8>> {
         let mut new = body.to_vec();
         let mut at = size_of::<file::Head>();
@@ -179,9 +179,12 @@ impl Changes {
             if old.file_kind() == Some(FileKind::Own)
                 && let Ok(number) = u32::try_from(old.id.get())
                 && let Some(open) = summary.by_path.get(&number)
-                && let Some(end) = self.shortened.get(&open.path)
+                && let Some(end) = self.log_ends.get(&open.path)
             {
-                let pos = old.pos.get().min(*end).into();
+                let pos = match open.used {
+                    Use::Extended => (*end).into(),
+                    _ => old.pos.get().min(*end).into(),
+                };
                 new[at..][..size_of::<File>()].copy_from_slice(File { pos, ..*old }.as_bytes());
             }
             at += file_bytes(name.len());
@@ -240,7 +243,19 @@ impl Changes {
         }
     }
 
-    fn own_file(&self, body: &[u8], lookup: Lookup<'_>) -> Result<Vec<u8>> {
+    fn fate_of(&self, watched: &[u8], summary: &Summary) -> Fate<'_> {
+        let is_read = |file: &ByPath| {
+            file.path == watched && file.used == Use::Read && file.state.bytes != u64::MAX
+        };
+        match self.new_paths.get(watched) {
+            Some(name) => Fate::Renamed(name),
+            None if self.replaced.contains(watched) => Fate::Replaced,
+            None if summary.by_path.values().any(is_read) => Fate::Open,
+            None => Fate::Closed,
+        }
+    }
+
+    fn own_file(&self, body: &[u8], summary: &Summary, lookup: Lookup<'_>) -> Result<Vec<u8>> {
         let (head, state) = fixed::<OwnFile>(body)?;
         let again = |copy: u32, flags: u64| {
             [
@@ -279,7 +294,10 @@ impl Changes {
                 self.number_of(path)
                     .map_or_else(|| body.to_vec(), |copy| again(copy, flags))
             }
-            Some(OwnKind::Inotify) => [head.as_bytes(), &watches::renew(state, lookup)?].concat(),
+            Some(OwnKind::Inotify) => {
+                let state = watches::renew(state, lookup, |path| self.fate_of(path, summary))?;
+                [head.as_bytes(), &state].concat()
+            }
             _ => body.to_vec(),
         })
     }

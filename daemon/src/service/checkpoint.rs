@@ -161,6 +161,7 @@ impl Caller {
         );
         let mut ask = ImageRequest {
             files: p.accept.unwrap_or_default(),
+            all_files: p.all_files == Some(true),
             force: p.force == Some(true),
             ..request(Deed::Restart, 0, None)
         };

@@ -192,8 +192,10 @@ def logs():
         job.kill()
         job.start("restart")
         job(write % number)
-        assert sh("cat appended written") == f"1 {number} 1 {number}"
-    assert sorted(path.read_text() for path in Path().glob("appended.*")) == ["1 2 ", "1 3 "]
+        assert sh("cat written") == f"1 {number}"
+    assert sorted(path.read_text() for path in Path().glob("written.*")) == ["1 2 ", "1 3 "]
+    # Other machines could have appended.
+    assert sh("cat appended") == ("1 2 3 4" if sh("stat -fc %T .") == "nfs" else "1 4")
 
 
 def untouched():

@@ -7,7 +7,7 @@ import os
 import sys
 import time
 
-with open(sys.argv[1], "a", buffering=1) as log:
+with open(sys.argv[1], "w", buffering=1) as log:
     for number in itertools.count(1):
         log.write(f"{number}\n")
         os.utime("/run/witness")

@@ -18,6 +18,8 @@ PLACE = "/run/screen"
 # user::rw- user:OTHER:rw- group::--- mask::rw- other::---
 ACL = struct.pack("<I" + "HHi" * 5, 2, 1, 6, -1, 2, 6, OTHER, 4, 0, -1, 16, 6, -1, 32, 0, -1)
 ADD_OTHER = f"useradd -u {OTHER} -U -G users neighbour"
+# Most cases remove files in place of a boot.
+RESUME = "ssictl resume --all-files"
 cleanup = contextlib.ExitStack()
 
 
@@ -63,13 +65,13 @@ def suspended(uid=USER):
 
 
 def resume(pid, words="", uid=USER):
-    said = sh(f"ssictl resume {pid} {words}", uid)
+    said = sh(f"{RESUME} {pid} {words}", uid)
     assert runs(pid), said
     return said
 
 
 def refused(pid, *parts, uid=USER):
-    done = run(f"ssictl resume {pid}", uid)
+    done = run(f"{RESUME} {pid}", uid)
     assert done.returncode != 0 and not runs(pid), done
     return has(done.stdout, *parts)
 
@@ -209,10 +211,10 @@ def sudo():
     grouped, pid = (sh(f"setsid sudo {line} </dev/null &>/dev/null & echo $!") for line in lines)
     until(lambda: sh("pgrep -cxf 'sleep 7654' || true") == "2")
     park()
-    sh(f"ssictl resume {grouped}; rm -r /tmp/t-* /dev/shm/t-work", 0)
+    sh(f"{RESUME} {grouped}; rm -r /tmp/t-* /dev/shm/t-work", 0)
     sh("mkdir -m 777 /tmp/t-root", OTHER)
     refused(pid, "/tmp/t-root", uid=0)
-    sh(f"rmdir /tmp/t-root; ssictl resume {pid}", 0)
+    sh(f"rmdir /tmp/t-root; {RESUME} {pid}", 0)
     assert sh("stat -c %U:%a /tmp/t-root; cat /tmp/t-out /tmp/t-root/closed; pgrep -cxf 'sleep 7654'", 0) == "root:700\nkept\n2"
     assert sh("cat /dev/shm/t-work/near", 0) == "kept"
 
@@ -222,7 +224,7 @@ def readonly():
     sh("mkdir /tmp/t-ro; echo kept >/tmp/t-ro/in; chmod 555 /tmp/t-ro")
     pid = sh("setsid sudo -u user sleep 7654 </dev/null &>/dev/null & echo $!", 0)
     until(lambda: sh("pgrep -cxf 'sleep 7654' || true") == "1")
-    sh(f"ssictl suspend {pid}; rm -r /tmp/t-ro; ssictl resume {pid}", 0)
+    sh(f"ssictl suspend {pid}; rm -r /tmp/t-ro; {RESUME} {pid}", 0)
     assert sh("stat -c %a /tmp/t-ro; cat /tmp/t-ro/in") == "555\nkept"
 
 

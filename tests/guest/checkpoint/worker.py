@@ -38,7 +38,7 @@ def interrupted(command, path, event, how):
     libc = ctypes.CDLL(None)
     events = libc.inotify_init1(os.O_CLOEXEC)
     assert libc.inotify_add_watch(events, bytes(path), event) > 0
-    request = subprocess.Popen(["ssictl", command, pid], stderr=subprocess.PIPE, text=True)
+    request = subprocess.Popen(["ssictl", *command.split(), pid], stderr=subprocess.PIPE, text=True)
     os.read(events, 4096)
     (worker,) = workers()
     status, cgroup = (Path(f"/proc/{worker}/{name}").read_text() for name in ("status", "cgroup"))
@@ -68,10 +68,10 @@ for how in signal.SIGKILL, signal.SIGSTOP:
 subprocess.run(["ssictl", "suspend", pid], check=True)
 for file in FILES:
     file.unlink()
-interrupted("resume", TOP, IN_MOVED_TO, signal.SIGKILL)
+interrupted("resume --all-files", TOP, IN_MOVED_TO, signal.SIGKILL)
 assert not Path(f"/proc/{pid}/exe").exists() or "sleep" not in Path(f"/proc/{pid}/comm").read_text()
 
-subprocess.run(["ssictl", "resume", pid], check=True, capture_output=True)
+subprocess.run(["ssictl", "resume", "--all-files", pid], check=True, capture_output=True)
 assert sorted(TOP.iterdir()) == FILES and all(file.read_text() == file.name for file in FILES)
 must_have_no_worker()
 os.kill(int(pid), signal.SIGKILL)

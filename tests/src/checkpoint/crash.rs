@@ -48,6 +48,7 @@ pub(super) fn tests() -> Vec<Test> {
         Test::new("crash-power-cuts", power_cuts).on(Leg::Single),
         Test::new("crash-bare-mount", bare_mount).on(Leg::Single),
         Test::new("crash-two-jobs", two_jobs).on(Leg::Single),
+        Test::new("crash-waits", waits).on(Leg::Single),
         Test::new("crash-kept-images", kept_images).on(Leg::Single),
     ]);
     tests
@@ -98,6 +99,22 @@ fn image_of(cluster: &Cluster, pid: u32) -> Result<Value> {
         .unwrap_or_default())
 }
 
+/// Restarts a protected job that waits for its owner because of this file, and protects it again.
+fn restart_by_hand(cluster: &Cluster, pid: u32, file: &str, how: &str) -> Result<()> {
+    let advised = format!(
+        "ssictl checkpoint ls | grep '{file} has changed since the checkpoint' | grep -o 'restart {pid}-\\w*'"
+    );
+    until(cluster, &advised)?;
+    let advice = at_work(cluster, &format!("test ! -e /proc/{pid}/exe; {advised}"))?;
+    let image = advice.trim_start_matches("restart ");
+    until(cluster, &format!("ssictl {advice}"))?;
+    at_work(
+        cluster,
+        &format!("ssictl checkpoint rm {image}; ssictl protect {pid} {how}"),
+    )
+    .map(drop)
+}
+
 fn clean_up(cluster: &Cluster, protected: &[u32]) -> Result<()> {
     for pid in protected {
         at_work(
@@ -120,6 +137,7 @@ fn clean_up(cluster: &Cluster, protected: &[u32]) -> Result<()> {
 
 /// A protected job closes, renames and appends to files, and commits to a database. The power fails at any moment.
 fn power_cuts(cluster: &Cluster) -> Result<()> {
+    const HOW: &str = "--every 2s --copy-files";
     let job = |word| {
         anyhow::Ok(format!(
             "python3 -IS {} {word}",
@@ -128,10 +146,7 @@ fn power_cuts(cluster: &Cluster) -> Result<()> {
     };
     mount(cluster)?;
     let pid = start(cluster, &job("work")?, "test -e renamed-2")?;
-    at_work(
-        cluster,
-        &format!("ssictl protect {pid} --every 2s --copy-files"),
-    )?;
+    at_work(cluster, &format!("ssictl protect {pid} {HOW}"))?;
     let mut results = 0;
     for round in 0..rounds(10)? {
         for _ in 0..2 {
@@ -145,7 +160,15 @@ fn power_cuts(cluster: &Cluster) -> Result<()> {
         sleep(Duration::from_millis(u64::from(round) * 730 % 3000));
         boot(cluster, N1)?;
         mount(cluster)?;
-        until(cluster, "touch /run/tests/rest; test -L /run/tests/count")?;
+        // It restarts by itself only if none of its later writes has reached the disk.
+        until(
+            cluster,
+            "touch /run/tests/rest; test -L /run/tests/count || ssictl checkpoint ls | grep 'cannot go back'",
+        )?;
+        if at_work(cluster, "test -L /run/tests/count").is_err() {
+            restart_by_hand(cluster, pid, "", HOW)?;
+            until(cluster, "test -L /run/tests/count")?;
+        }
         let check = format!("{}; rm /run/tests/rest", job("check")?);
         let now: u32 = at_work(cluster, &check)?.parse()?;
         ensure!(
@@ -191,10 +214,12 @@ fn two_jobs(cluster: &Cluster) -> Result<()> {
         at_work(cluster, &format!("ssictl protect {pid}"))?;
         pids.push(pid);
     }
-    let made = image_of(cluster, pids[0])?["made_ms"].clone();
     let before = at_work(cluster, "echo other >>a; sleep 5; cat csv; sync")?;
     boot(cluster, N1)?;
     mount(cluster)?;
+    for pid in &pids {
+        restart_by_hand(cluster, *pid, "", "")?;
+    }
     let next = before.lines().count() + 5;
     until(
         cluster,
@@ -202,11 +227,43 @@ fn two_jobs(cluster: &Cluster) -> Result<()> {
     )?;
     let after = at_work(cluster, "grep -q other a; cat csv")?;
     ensure!(after.starts_with(&before), "{before}\nhas become\n{after}");
+    clean_up(cluster, &pids)
+}
+
+/// A protected job that opens its results for each row waits for its owner. One whose log goes back restarts, beside the log of another job.
+fn waits(cluster: &Cluster) -> Result<()> {
+    mount(cluster)?;
+    at_work(cluster, "mkdir -p opens/out keeps")?;
+    let job = |directory: &str, first: &str, each: &str, file: &str| {
+        let line = format!(
+            "bash -c 'cd {directory}; exec &>{first} 3<> <(:); for ((i = 1;; i++)); do echo $i {each}; read -t 0.5 -u 3; done'"
+        );
+        start(cluster, &line, &format!("grep 2 {directory}/{file}"))
+    };
+    let opens = job("opens", "/dev/null", ">>out/rows", "out/rows")?;
+    let keeps = job("keeps", "log", "", "log")?;
+    job("keeps", "other", "", "other")?;
+    at_work(
+        cluster,
+        &format!("ssictl protect {opens}; ssictl protect {keeps}; sleep 3; sync"),
+    )?;
+    let made = image_of(cluster, keeps)?["made_ms"].clone();
+    boot(cluster, N1)?;
+    mount(cluster)?;
+    until(
+        cluster,
+        &format!("test -e keeps/log.before-restart -a -e /proc/{keeps}/exe"),
+    )?;
+    at_work(
+        cluster,
+        "sleep 5; awk '$1 != FNR { exit 1 }' keeps/log opens/out/rows",
+    )?;
     ensure!(
-        image_of(cluster, pids[0])?["made_ms"] == made,
+        image_of(cluster, keeps)?["made_ms"] == made,
         "a job that has just started has replaced its image"
     );
-    clean_up(cluster, &pids)
+    restart_by_hand(cluster, opens, "opens/out/rows", "")?;
+    clean_up(cluster, &[opens, keeps])
 }
 
 /// An image that has run does not start after a boot, and expires. One whose record is lost stays.

@@ -25,10 +25,6 @@ const OF_TEMPORARY: Differences = &[
         "input-deleted had vanished",
     ),
     (
-        "input-renamed has b'0123456789\\n'",
-        "input-renamed had vanished",
-    ),
-    (
         "log-deleted has b'before\\nafter'",
         "log-deleted had vanished",
     ),

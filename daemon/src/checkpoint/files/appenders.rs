@@ -287,11 +287,10 @@ impl Appenders {
     ) -> Vec<u64> {
         let mut state = self.read_events();
         let is_shared = |file: &&Open| {
-            // Another has appended since the last write of the program, perhaps on another machine.
+            // Another has appended since the last write of the program, or can do so unheard on another machine.
             let opens = summary.by_path.values().filter(|one| one.path == file.path);
             let end = opens.map(|one| one.position).max().unwrap_or(0);
-            let is_overtaken = end < file.bytes && (end > 0 || !file.is_local);
-            if is_overtaken {
+            if end > 0 && end < file.bytes || !file.is_local {
                 state.share(head.pid, key_then(file));
             }
             // The logs of a suspended program are not watched.
@@ -364,6 +363,7 @@ impl Appenders {
             let has_gap =
                 !at.is_other_node && (!at.is_other_boot || found.modified_ns > at.boot_ns);
             heard.unwrap_or(has_gap)
+                || !file.is_local
                 || found.nlink > 1
                 || noted.contains(&key)
                 || noted.contains(&key_then(file))

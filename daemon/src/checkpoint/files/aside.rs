@@ -26,9 +26,9 @@ fn names_for(path: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 /// The inode number and the length of a file.
-type Stamp = (u64, u64);
+pub(super) type Stamp = (u64, u64);
 
-fn stamp(view: &View, path: &[u8]) -> Option<Stamp> {
+pub(super) fn stamp(view: &View, path: &[u8]) -> Option<Stamp> {
     view.status(path).ok().map(|found| (found.ino, found.bytes))
 }
 

@@ -22,7 +22,7 @@ use crate::process::writers::Writers;
 /// An unfinished file that has not changed for so long is a leftover.
 const RECENT_S: i64 = 60;
 /// These limits keep the pause short: directories, entries of all of them, unfinished files, and the bytes of all of those.
-const MAX_DIRECTORIES: usize = 16;
+pub(super) const MAX_DIRECTORIES: usize = 16;
 const MAX_ENTRIES: usize = 4096;
 const MAX_FILES: usize = 16;
 const MAX_BYTES: u64 = 16 << 20;
@@ -65,18 +65,19 @@ pub(super) fn directories_of(summary: &Summary, detail: &Detail) -> BTreeSet<Vec
         .collect()
 }
 
-/// In a worker: looks for files in these directories, and in those directly below them that it `enters`. Reads at most `left` entries.
+/// In a worker: looks for files in these directories, and in those directly below them that it `enters`. Reads at most so
+/// many directories and entries.
 pub(super) fn find(
     layout: &Layout,
     tops: BTreeSet<Vec<u8>>,
-    mut left: usize,
+    (most_directories, mut left): (usize, usize),
     enters: impl Fn(&[u8], &DirEntry) -> bool,
     is_wanted: impl Fn(&[u8], &DirEntry) -> bool,
 ) -> BTreeSet<Vec<u8>> {
     let mut directories = Vec::from_iter(tops);
     let tops = directories.len();
     let mut found = BTreeSet::new();
-    for k in 0..MAX_DIRECTORIES {
+    for k in 0..most_directories {
         let Some(directory) = directories.get(k).cloned() else {
             break;
         };
@@ -139,7 +140,7 @@ pub(in crate::checkpoint) fn save_unfinished(
         Ok(find(
             layout,
             tops,
-            MAX_ENTRIES,
+            (MAX_DIRECTORIES, MAX_ENTRIES),
             |_, directory| is_recent(directory),
             |name, file| is_unfinished(name) && is_recent(file),
         ))

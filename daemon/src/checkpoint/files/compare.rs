@@ -5,8 +5,10 @@
 use std::fs::DirEntry;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirEntryExt;
+use std::time::Duration;
 
 use super::aside::is_aside;
+use super::large::whole_hash;
 use super::view::locate;
 use super::{MAX_BYTES, View, hash};
 use crate::checkpoint::format::{Open, Use};
@@ -38,15 +40,26 @@ pub(super) fn compare(view: &View, then: &Open, path: &[u8]) -> Now {
     }
     let is_untouched =
         (found.ino, found.bytes, found.modified_ns) == (then.ino, then.bytes, then.modified_ns);
+    // A program can set the time of modification back, but not that of the inode.
+    let has_old_inode = [0, found.changed_ns].contains(&then.changed_ns);
     // A store through a mapping may change no time.
-    if is_untouched && (then.used() != Use::Rewritten || then.hash.is_empty()) {
+    if is_untouched && (then.hash.is_empty() || has_old_inode && then.used() != Use::Rewritten) {
         return Now::Same;
     }
-    let is_sure = then.bytes <= MAX_BYTES || found.modified_ns == then.modified_ns || then.is_log();
+    let is_read_log =
+        then.used() == Use::Read && is_same_inode(then, &found) && found.bytes > then.bytes;
+    let is_sure = then.bytes <= MAX_BYTES
+        || found.modified_ns == then.modified_ns && has_old_inode
+        || then.is_log()
+        || is_read_log;
+    let is_all_equal = || match then.whole_hash.is_empty() {
+        true => is_sure,
+        false => whole_hash(file.as_ref(), then.bytes, Duration::MAX) == then.whole_hash,
+    };
     match found.is_file()
-        && is_sure
         && !then.hash.is_empty()
         && hash(file.as_ref(), then.bytes) == then.hash
+        && is_all_equal()
     {
         true if found.bytes == then.bytes => Now::Same,
         true => Now::Grown,

@@ -14,6 +14,7 @@ use ssi::proto::local_files::{PLACES, RUNTIME, is_local as is_temporary};
 use super::closed::is_open;
 use super::draft::{Draft, Fault, complete};
 use super::pinned::{is_controlled_by, view_of};
+use super::plan::Occasion;
 use super::saved::{describe, list};
 use super::sparse::each_part;
 use super::{MAX_BYTES, View, database_of, is_accepted};
@@ -257,12 +258,22 @@ pub(super) fn restore(
     tree: &View,
     summary: &Summary,
     image: &Reader<'_>,
-    accepted: &[String],
+    at: &Occasion,
 ) -> Result<Vec<String>> {
     let (mut notes, mut views) = (Vec::new(), BTreeMap::new());
+    let open = summary.by_path.values().map(|file| &file.path);
+    let used = open.chain(&summary.cwds).chain(summary.directories.keys());
+    let (used, mut made) = (
+        Vec::from_iter(used.map(|path| proc::path(path))),
+        Vec::new(),
+    );
     for (number, one) in (FIRST..).zip(&image.detail.foreign) {
         let Some(uid) = one.uid else { continue };
-        if is_accepted(accepted, &proc::path(&one.path)) && !is_open(summary, &one.path) {
+        let path = proc::path(&one.path);
+        let is_wanted = at.restores_all()
+            || used.iter().any(|used| used.starts_with(&path))
+            || made.iter().any(|above| path.starts_with(above));
+        if is_accepted(&at.accepted, &path) && !is_open(summary, &one.path) {
             continue;
         }
         let view = views
@@ -277,8 +288,9 @@ pub(super) fn restore(
                     "a link or a file of another user has this name now: move it away, or add --accept FILE if the program never uses it",
                 ));
             }
-            Err(_) if is_stray_journal(view, &image.detail, one) => {}
+            Err(_) if !is_wanted || is_stray_journal(view, &image.detail, one) => {}
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                made.push(path);
                 let what = match create(view, image, number, one) {
                     Ok(()) => "was missing, and is back".to_owned(),
                     // Another tree with a member of that user has just made it.

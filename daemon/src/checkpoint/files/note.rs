@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Take};
+use std::time::{Duration, Instant};
 
 use nix::sys::stat::{major, minor};
 use ssi::image::CopyState;
@@ -12,8 +13,9 @@ use ssi::proto::uapi::{FileId, MAX_MARKS};
 use zerocopy::IntoBytes;
 
 use super::closed::is_unfinished;
+use super::large::whole_hash;
 use super::saved::{describe, save};
-use super::{MAX_BYTES, View, hash};
+use super::{MAX_BYTES, View, hash, outsiders};
 use crate::checkpoint::error::{Result, about_file};
 use crate::checkpoint::format::{Detail, Kept, Open, Saved, Use};
 use crate::checkpoint::records::Summary;
@@ -26,6 +28,8 @@ use crate::worker::Status;
 
 /// Further files that are only read must stay as they are.
 pub(super) const MAX_KEPT: usize = 2000;
+/// How long the large files of a program are read for their hashes. The others must keep the times of their inodes.
+const HASH_IN: Duration = Duration::from_secs(2);
 
 /// Returns nothing unless the contents have the SHA-256 `name`.
 pub(super) fn keep(
@@ -136,7 +140,8 @@ impl Noting<'_> {
         to: &mut Writer<'_>,
         detail: &mut Detail,
     ) -> Result<()> {
-        let mut all = BTreeMap::new();
+        let may_move = matches!(self.purpose, Purpose::Checkpoint | Purpose::Protected);
+        let (mut all, mut patience) = (BTreeMap::new(), HASH_IN);
         for one in summary.by_path.values() {
             let known = all.entry(&one.path).or_insert(one);
             *known = std::cmp::max_by_key(*known, one, |one| one.used);
@@ -197,7 +202,6 @@ impl Noting<'_> {
             // A JVM keeps counters there for other programs.
             open.goes_back =
                 writes && (self.copies_files || is_counters(path) && !view.is_on_fuse(path));
-            let may_move = matches!(self.purpose, Purpose::Checkpoint | Purpose::Protected);
             let is_saved = open.goes_back
                 || is_volatile && !may_move
                 || (is_volatile || (is_local || is_unfinished(path)) && writes && may_move)
@@ -214,6 +218,7 @@ impl Noting<'_> {
             open.set_used(one.used);
             (open.bytes, open.modified_ns) = (state.bytes, state.changed_ns);
             open.hash = hash(file.as_ref(), state.bytes);
+            open.changed_ns = found.changed_ns;
             // A restart may have to put one name back without the other.
             let may_go_back = open.goes_back || may_move || self.is_crossing;
             let may_be_link = is_saved && !may_go_back && found.nlink > 1;
@@ -232,6 +237,15 @@ impl Noting<'_> {
                     Some((file, state.bytes)),
                 )?;
             }
+            if state.bytes > MAX_BYTES && !open.is_log() {
+                // A file that comes back from the image has a new inode, so only its hash can show that it is the same.
+                let (begun, limit) = (
+                    Instant::now(),
+                    if is_saved { Duration::MAX } else { patience },
+                );
+                open.whole_hash = whole_hash(file.as_ref(), state.bytes, limit);
+                patience = patience.saturating_sub(begun.elapsed());
+            }
             let is_input = is_local
                 && !writes
                 && !is_saved
@@ -249,6 +263,7 @@ impl Noting<'_> {
             }
             // The processes may run again, and have opened it for writing.
             if !writes
+                && may_move
                 && file.and_then(|file| file.status().ok()).is_some_and(|now| {
                     now.bytes == state.bytes && now.modified_ns != state.changed_ns
                 })
@@ -256,6 +271,10 @@ impl Noting<'_> {
                 open.hash.clear();
             }
             detail.open.push(open);
+        }
+        // A park stores the programs that write one file together. A checkpoint searches after its pause.
+        if self.purpose != Purpose::Parked && !self.is_crossing && in_place != may_move {
+            outsiders::note(summary, detail, self.purpose == Purpose::Protected);
         }
         Ok(())
     }

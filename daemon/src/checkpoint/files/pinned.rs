@@ -200,6 +200,8 @@ fn may_succeed(tree: &View, opener: &Opener, then: &Pinned) -> bool {
 pub(in crate::checkpoint) struct Found {
     pub state: PathState,
     pub owner: u32,
+    /// Whether others may append to it until it is opened.
+    pub may_grow: bool,
     /// The store's copy, if the program gets that instead.
     pub kept: Option<Kept>,
 }
@@ -271,6 +273,7 @@ pub(in crate::checkpoint) fn check(
             let found = Found {
                 state: *then,
                 owner: OpenedBy::ANY_OWNER,
+                may_grow: false,
                 kept: Some(kept.clone()),
             };
             all.insert(path.clone(), found);
@@ -310,6 +313,7 @@ pub(in crate::checkpoint) fn check(
             Found {
                 state,
                 owner: now.uid,
+                may_grow: may_grow && now.is_file(),
                 kept: None,
             },
         );

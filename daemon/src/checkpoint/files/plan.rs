@@ -13,10 +13,12 @@ use crate::checkpoint::error::{Result, declined, shown};
 use crate::checkpoint::format::{Detail, Kept, Open, Use};
 use crate::checkpoint::records::{ByPath, Summary};
 use crate::process::writers::Writers;
+use crate::worker::Status;
 
 /// How many files a refusal names.
 const MAX_NAMED: usize = 4;
 const OR_ACCEPT: &str = "or take it as it is with --accept FILE";
+const NOT_CUT: &str = "is not cut, because others may have appended to it: it may get lines twice";
 
 /// The circumstances of a restart.
 #[derive(Clone, Default)]
@@ -41,11 +43,18 @@ pub(in crate::checkpoint) struct Occasion {
     pub accepted: Vec<String>,
     /// Whether that holds even for a database whose journal is open.
     pub is_forced: bool,
+    /// Whether the user asks for all temporary files that are missing.
+    pub wants_all_files: bool,
     /// The logs to which others may have appended.
     pub shared_logs: HashSet<Vec<u8>>,
 }
 
 impl Occasion {
+    /// Whether the temporary files come back that the program does not use. Otherwise they are gone because somebody has removed them.
+    pub(in crate::checkpoint) fn restores_all(&self) -> bool {
+        self.is_other_boot || self.goes_back || self.wants_all_files
+    }
+
     pub(super) fn accepts(&self, path: &[u8]) -> bool {
         self.accepted
             .iter()
@@ -79,6 +88,13 @@ pub(super) struct Plan<'a> {
     pub actions: BTreeMap<Vec<u8>, Action<'a>>,
     /// The files that are set aside together with their journals, before any of these is put back.
     pub databases: Vec<&'a [u8]>,
+}
+
+impl Plan<'_> {
+    /// Whether this is the journal of a database that is set aside.
+    pub(super) fn sets_aside(&self, path: &[u8]) -> bool {
+        database_of(path).is_some_and(|path| self.databases.contains(&path))
+    }
 }
 
 pub(super) struct Planner<'a> {
@@ -139,8 +155,13 @@ impl<'a> Planner<'a> {
             .iter()
             .zip(0..)
             .filter(|(one, _)| one.kind() == libc::S_IFREG);
+        let is_held = |file: &Open| {
+            let mut all = summary.by_path.values();
+            all.any(|one| one.path == file.path && (one.is_mapped || one.is_locked))
+        };
         let may_be_here = |file: &&&Open| {
-            file.used() != Use::Read && !(at.is_crossing || file.is_local && at.is_other_node)
+            (file.used() != Use::Read || !at.goes_back && !is_held(file))
+                && !(at.is_crossing || file.is_local && at.is_other_node)
         };
         Self {
             view,
@@ -181,7 +202,9 @@ impl<'a> Planner<'a> {
 
     fn writer_of(&self, path: &[u8]) -> Option<u32> {
         let (found, _) = self.view.look(path).ok()?;
-        self.writers.of(path, found.ino).first().copied()
+        let mut all = self.writers.of(path, found.ino).iter().copied();
+        // In a rehearsal, the program itself is still there.
+        all.find(|pid| !self.summary.pids.contains(pid))
     }
 
     fn is_opened(&self, file: &Open, how: impl Fn(&ByPath) -> bool) -> bool {
@@ -207,6 +230,59 @@ impl<'a> Planner<'a> {
             .find(|kept| is_fit && kept.path == file.path && kept.bytes == file.bytes)
     }
 
+    /// Whether the program waits for changes of a file that it reads, as `tail -f` does.
+    fn is_followed(&self, file: &Open) -> bool {
+        self.summary.watched.contains(&file.path)
+            && !self.is_opened(file, |one| one.is_mapped || one.is_locked)
+    }
+
+    /// Whether a changed file is a log that was truncated or begun anew, while its lines went into a file like `NAME.1.gz`.
+    fn was_rotated(&self, file: &Open, found: &Status) -> bool {
+        let is_own_log = file.is_log() && found.uid == self.view.worker.user.uid;
+        let needs_old_lines = |one: &ByPath| match one.state.flags & flag::ACCMODE {
+            0 => one.is_mapped || file.is_log() && !self.is_followed(file),
+            mode => mode == flag::READ_WRITE || one.used == Use::Rewritten,
+        };
+        found.is_file()
+            && found.bytes < file.bytes
+            && (is_same_inode(file, found) || is_own_log)
+            && !self.is_opened(file, needs_old_lines)
+            && !newer_companions(self.view, &file.path, self.at.made_ms).is_empty()
+    }
+
+    /// The rules for a log that has changed in a way which its reader or writer would have met while it ran.
+    fn of_busy_log(&self, file: &Open, now: Now) -> Option<Action<'a>> {
+        let is_changed = matches!(now, Now::Grown | Now::Changed) && file.bytes != u64::MAX;
+        if !is_changed || self.at.is_crossing || file.is_local && self.at.is_other_node {
+            return None;
+        }
+        let found = self.view.status(&file.path).ok()?;
+        if file.used() == Use::Read && self.is_followed(file) && is_same_inode(file, &found) {
+            return Some(Action::Take);
+        }
+        (!self.at.goes_back && self.was_rotated(file, &found)).then_some(Action::TakeAndSay(
+            "was rotated, and it goes on with the present one",
+        ))
+    }
+
+    /// The rules for a log that was opened with `>` for several jobs. They had one position in it, and now each has its own.
+    fn of_shared_output(&self, file: &Open, now: Now) -> Option<Action<'a>> {
+        if !file.is_shared || !matches!(now, Now::Same | Now::Grown) {
+            return None;
+        }
+        let why = match self.writer_of(&file.path) {
+            _ if self.at.accepts(&file.path) => return Some(Action::Take),
+            Some(pid) => format!(
+                "is not open for appending, and process {pid} writes to it, too: end that process or store both together"
+            ),
+            None if now == Now::Same => return None,
+            None if !self.at.goes_back => return Some(Action::Take),
+            None if self.at.is_protected => return Some(Action::TakeAndSay(NOT_CUT)),
+            None => "may have lines of another job, and is not cut: to go on at its end, add --accept FILE".into(),
+        };
+        Some(Action::Refuse(why))
+    }
+
     fn of_open(&self, file: &Open) -> Action<'a> {
         let at = self.at;
         let path = &file.path[..];
@@ -216,10 +292,16 @@ impl<'a> Planner<'a> {
             .renamed
             .get(path)
             .filter(|_| !at.goes_back && !is_taken)
-            && (file.is_log() || now == Now::Missing)
-            && (file.used() == Use::Appended || compare(self.view, file, name) == Now::Same)
+            && (file.used() != Use::Rewritten || now == Now::Missing)
+            && (file.used() <= Use::Appended || compare(self.view, file, name) == Now::Same)
         {
             return Action::Follow(name.clone());
+        }
+        if let Some(action) = self
+            .of_shared_output(file, now)
+            .or_else(|| self.of_busy_log(file, now))
+        {
+            return action;
         }
         let is_shared = || {
             at.goes_back
@@ -229,11 +311,7 @@ impl<'a> Planner<'a> {
         };
         match now {
             Now::Same if is_shared() => return Action::Take,
-            Now::Grown if is_shared() => {
-                return Action::TakeAndSay(
-                    "is not cut, because others may have appended to it: it may get lines twice",
-                );
-            }
+            Now::Grown if is_shared() => return Action::TakeAndSay(NOT_CUT),
             _ => {}
         }
         // A database that is taken as it is must not get an earlier journal.

@@ -6,15 +6,17 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ssi::proto::local_files::{PLACES, is_local as is_temporary};
+use ssi::proto::local_files::{PLACES, RUNTIME, is_local as is_temporary};
 
 use super::draft::{Draft, Fault, complete, is_full};
 use super::origins::Origins;
+use super::plan::Occasion;
 use super::sparse::each_part;
 use super::{JOURNALS, View, database_of, is_accepted};
 use crate::checkpoint::error::{Result, about_file, shown};
-use crate::checkpoint::format::{Part, Saved};
+use crate::checkpoint::format::{Detail, Part, Saved};
 use crate::checkpoint::reader::Reader;
+use crate::checkpoint::records::Summary;
 use crate::process::proc;
 use crate::worker::Status;
 
@@ -28,7 +30,9 @@ pub(in crate::checkpoint) struct Wish<'a> {
     pub covers: &'a dyn Fn(&Path) -> bool,
     /// Whether these files have not been here since the boot, so that nobody can have changed them.
     pub is_other_boot: bool,
-    /// The open files and the directories of the program. They are always covered.
+    /// Whether the files are covered, too, that logind has removed at a logout. A running program would have prevented that.
+    pub undoes_logout: bool,
+    /// The open files and the directories of the program. They are always covered, and so is all in such a directory that had vanished.
     pub needed: &'a [&'a [u8]],
     /// The paths at and below which the user does without his files.
     pub accepted: &'a [String],
@@ -48,6 +52,10 @@ struct Restoring<'a> {
     wish: &'a Wish<'a>,
     /// [`Wish::needed`], and the directories above.
     needed: HashSet<PathBuf>,
+    /// Those of these directories that had vanished. What was in them comes back, too.
+    remade: HashSet<PathBuf>,
+    /// When the runtime directory of the user was made, since 1970, or 0.
+    login_ms: u64,
     origins: Origins,
     /// The names that were not restored. Nothing is made below them.
     failed: HashSet<PathBuf>,
@@ -91,6 +99,15 @@ impl<'a> Restoring<'a> {
         database_of(&one.path).is_some_and(|path| {
             !self.verified.contains(path) && self.stat(path).is_some_and(|there| there.is_file())
         })
+    }
+
+    /// Such a file comes back only once.
+    fn is_lost_in_logout(&self, one: &Saved) -> bool {
+        let path = proc::path(&one.path);
+        self.wish.undoes_logout
+            && self.login_ms > one.version_ms()
+            && (path.starts_with(RUNTIME) || path.starts_with("/dev/shm"))
+            && self.origins.saved_ms(&one.path, one.modified_ns).is_none()
     }
 
     fn note(&mut self, one: &Saved, what: &str) {
@@ -218,6 +235,11 @@ impl<'a> Restoring<'a> {
             self.close_above(one)?;
             self.view.create_directory(&one.path)?;
             self.directories.push(one);
+            if let Some(new) = self.stat(&one.path).filter(|_| !self.wish.is_other_boot) {
+                for time_ns in [new.born_ns.cast_signed(), one.modified_ns] {
+                    self.origins.add(&one.path, time_ns, one.version_ms());
+                }
+            }
         } else if self.is_stray_journal(one) {
             return self.give_way(number, one, !self.wish.is_other_boot);
         } else {
@@ -243,8 +265,19 @@ impl<'a> Restoring<'a> {
             return Err(io::Error::from(io::ErrorKind::AlreadyExists).into());
         }
         let is_needed = self.needed.contains(&path);
-        if !is_needed && !(self.wish.covers)(&path) {
+        let is_in_remade = path.ancestors().any(|above| self.remade.contains(above));
+        if !is_needed && !is_in_remade && !self.is_lost_in_logout(one) && !(self.wish.covers)(&path)
+        {
             return Ok(());
+        }
+        // An earlier attempt may have made the directory, and then failed.
+        let is_ours = |there: &Status| {
+            self.origins
+                .saved_ms(&one.path, there.born_ns.cast_signed())
+                == Some(one.version_ms())
+        };
+        if is_needed && one.kind() == libc::S_IFDIR && there.as_ref().is_none_or(is_ours) {
+            self.remade.insert(path.clone());
         }
         let Some(there) = there else {
             return self.create(number, one);
@@ -369,6 +402,7 @@ pub(in crate::checkpoint) fn restore(
     wish: &Wish<'_>,
 ) -> Result<Restored> {
     let needed: Vec<_> = wish.needed.iter().map(|path| proc::path(path)).collect();
+    let runtime = view.status(format!("{RUNTIME}/{}", view.worker.user.uid).as_bytes());
     let mut work = Restoring {
         view,
         image,
@@ -378,6 +412,8 @@ pub(in crate::checkpoint) fn restore(
             .flat_map(|path| path.ancestors())
             .map(Path::to_owned)
             .collect(),
+        remade: HashSet::new(),
+        login_ms: runtime.map_or(0, |found| found.born_ns / 1_000_000),
         origins: Origins::of(view.worker.user.uid),
         failed: HashSet::new(),
         verified: HashSet::new(),
@@ -435,13 +471,32 @@ pub(in crate::checkpoint) fn restore(
     view.trust(refusal.map_or(Ok(Restored { notes, missing }), Err))
 }
 
-/// Restores the temporary files in the image of a program, but for those that are `reserved`. Returns notes. See [`Wish`] for the arguments.
+/// What a program has mapped, watched, bound, or open without a name, and the directories above.
+pub(in crate::checkpoint) fn used_by(detail: &Detail, summary: &Summary) -> HashSet<PathBuf> {
+    let request = &detail.request;
+    let mapped = request.files.iter().map(|file| &file.path);
+    let bound = request.needs.iter().flat_map(|needs| &needs.listeners);
+    let all = mapped
+        .chain(bound)
+        .chain(&summary.watched)
+        .chain(&summary.nameless);
+    let all = Vec::from_iter(
+        all.chain(summary.directories.keys())
+            .map(|path| proc::path(path)),
+    );
+    all.iter()
+        .flat_map(|path| path.ancestors())
+        .map(Path::to_owned)
+        .collect()
+}
+
+/// Restores the temporary files in the image of a program, but for those that are `reserved`. Returns notes. See [`Wish`] for `needed`.
 pub(super) fn put_missing(
     view: &View,
     image: &Reader<'_>,
-    is_other_boot: bool,
+    summary: &Summary,
+    at: &Occasion,
     needed: &[&[u8]],
-    accepted: &[String],
     reserved: &HashSet<Vec<u8>>,
 ) -> Result<Vec<String>> {
     let store = &image.claim.store;
@@ -451,14 +506,17 @@ pub(super) fn put_missing(
         .and_then(|head| store.head(&head.files));
     // Those in the private directories of a unit are only here, and each start of the unit empties these.
     let private = view.layout.private_places();
+    let used = used_by(&image.detail, summary);
     let wish = Wish {
         covers: &|path| {
-            (files.is_none() || private.iter().any(|place| path.starts_with(place)))
+            (files.is_none() && (at.restores_all() || used.contains(path))
+                || private.iter().any(|place| path.starts_with(place)))
                 && !reserved.contains(path.as_os_str().as_encoded_bytes())
         },
-        is_other_boot: is_other_boot || !private.is_empty(),
+        is_other_boot: at.is_other_boot || !private.is_empty(),
+        undoes_logout: files.is_none() && !at.restores_all(),
         needed,
-        accepted,
+        accepted: &at.accepted,
     };
     Ok(restore(view, image, &wish)?.notes)
 }

@@ -4,12 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ssi::image::{Creds, Kind, OpenedBy, OwnKind};
+use ssi::image::{Creds, Kind, OpenedBy, OwnKind, PathState};
 use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 use zerocopy::IntoBytes;
 
 use super::pinned::{self, Found};
+use super::plan::Occasion;
 use super::view::BEHIND_LINK;
 use super::{View, foreign};
 use crate::checkpoint::error::{Result, about_file, shown};
@@ -96,7 +97,7 @@ impl Rights<'_> {
         &self,
         image: &Reader<'_>,
         ask: &ImageRequest,
-        goes_back: bool,
+        at: &Occasion,
         changes: &mut Changes,
     ) -> Result<Vec<String>> {
         let detail = &image.detail;
@@ -108,11 +109,14 @@ impl Rights<'_> {
             ask.about.is_admin,
             detail.foreign.last().map(|one| &one.path),
         )?;
-        let mut notes = foreign::restore(self.view, self.summary, image, &ask.files)?;
-        let pinned = pinned::check(self.view, self.summary, detail, goes_back, &ask.files)?;
+        let mut notes = foreign::restore(self.view, self.summary, image, at)?;
+        let pinned = pinned::check(self.view, self.summary, detail, at.goes_back, &ask.files)?;
         must_be_admin(ask.about.is_admin, pinned.keys().next())?;
         changes.openers = self.records(detail, &pinned)?;
-        for (path, found) in pinned {
+        for (path, mut found) in pinned {
+            if found.may_grow && at.takes_growing_logs {
+                found.state.changed_ns = PathState::GROWING;
+            }
             changes.states.insert(path.clone(), found.state);
             if let Some(kept) = found.kept {
                 notes.push(format!(

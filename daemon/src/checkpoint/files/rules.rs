@@ -10,8 +10,11 @@ use ssi::image::PathState;
 use super::View;
 use super::aside::{Aside, set_aside};
 use super::closed::{directories_of, is_open};
-use super::plan::{Action, Occasion, Planner};
+use super::compare::is_same_inode;
+use super::plan::{Action, Occasion, Plan, Planner};
+use super::repeats::must_go_back;
 use super::restore::put_missing;
+use super::rotation::{Before, overtaken};
 use super::saved::{describe, put_back, replace};
 use super::sparse::each_part;
 use super::torn::torn_logs;
@@ -76,12 +79,11 @@ fn output(view: &View, summary: &Summary, request: &Prepare) -> Option<(Vec<u8>,
 fn carry_out(
     aside: &mut Aside<'_>,
     image: &Reader<'_>,
-    planner: &Planner<'_>,
+    (planner, plan): (&Planner<'_>, Plan<'_>),
     at: &Occasion,
     changes: &mut Changes,
 ) -> Result<Vec<String>> {
     let view = aside.view;
-    let plan = planner.plan()?;
     let mut notes = Vec::new();
     for (path, action) in &plan.actions {
         if matches!(action, Action::Cut(_) | Action::PutBack)
@@ -127,7 +129,11 @@ fn carry_out(
             }
             Action::Follow(name) => {
                 changes.new_paths.insert(path.clone(), name.clone());
-                say(&format!("was renamed, and it writes to {}", shown(&name)))
+                let verb = match open[&path].used() {
+                    Use::Read => "reads",
+                    _ => "writes to",
+                };
+                say(&format!("was renamed, and it {verb} {}", shown(&name)))
             }
             Action::LeaveDead => {
                 changes.dead.insert(path.clone());
@@ -165,14 +171,19 @@ fn follow_mode(view: &View, saved: &Saved) -> std::io::Result<()> {
 
 /// Notes what the module is to find in the place of an open file.
 fn note_state(view: &View, file: &Open, at: &Occasion, changes: &mut Changes) -> Result<()> {
-    let path = changes.new_paths.get(&file.path).unwrap_or(&file.path);
-    let (found, _) = view.look(path).map_err(|e| about_file(path, e))?;
+    let new_path = changes.new_paths.get(&file.path);
+    let path = new_path.unwrap_or(&file.path);
+    let found = match view.look(path) {
+        Ok((found, _)) if new_path.is_none() || is_same_inode(file, &found) => found,
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(about_file(path, e)),
+        _ => return Err(overtaken(path)),
+    };
     let mut state = state(&found);
-    if file.used() == Use::Appended && at.takes_growing_logs {
+    if file.used() <= Use::Appended && found.is_file() && at.takes_growing_logs {
         state.changed_ns = PathState::GROWING;
     }
-    if file.is_log() && found.bytes < file.bytes {
-        changes.shortened.insert(file.path.clone(), found.bytes);
+    if file.is_log() && found.bytes < file.bytes || file.is_shared && found.bytes > file.bytes {
+        changes.log_ends.insert(file.path.clone(), found.bytes);
     }
     changes.states.insert(file.path.clone(), state);
     Ok(())
@@ -192,7 +203,9 @@ pub(in crate::checkpoint) fn settle(
     let open = detail.open.iter().filter(|file| {
         !changes.pinned.contains(&file.path) && !super::cgroup::is_reopened(&file.path, file.used())
     });
-    let planner = Planner::new(view, detail, summary, at, open.collect());
+    let open = Vec::from_iter(open);
+    let before = Before::of(view, &open);
+    let planner = Planner::new(view, detail, summary, at, open);
     let reserved = planner.reserved();
     let needed: Vec<&[u8]> = detail
         .open
@@ -202,15 +215,14 @@ pub(in crate::checkpoint) fn settle(
         .chain(&detail.request.dirs)
         .map(Vec::as_slice)
         .collect();
-    let mut notes = put_missing(
-        trusted,
-        image,
-        at.is_other_boot,
-        &needed,
-        &at.accepted,
-        &reserved,
-    )?;
-    notes.extend(carry_out(aside, image, &planner, at, changes)?);
+    let mut notes = put_missing(trusted, image, summary, at, &needed, &reserved)?;
+    let plan = planner.plan();
+    before.must_hold(view, |_| false)?;
+    let plan = plan?;
+    if at.is_protected {
+        must_go_back(view, (image, summary), at, &plan)?;
+    }
+    notes.extend(carry_out(aside, image, (&planner, plan), at, changes)?);
     if at.goes_back && at.is_other_boot && !at.is_other_node {
         let torn = torn_logs(view, directories_of(summary, detail), at);
         let closed = torn.iter().filter(|log| !is_open(summary, &log.path));
@@ -237,6 +249,7 @@ pub(in crate::checkpoint) fn settle(
             note_state(view, file, at, changes)?;
         }
     }
+    before.must_hold(view, |path| aside.has(path))?;
     for path in summary
         .shared_names
         .iter()

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::View;
-use super::closed::{changed_s, find};
+use super::closed::{MAX_DIRECTORIES, changed_s, find};
 use super::compare::split;
 use super::plan::Occasion;
 use super::view::locate;
@@ -73,7 +73,7 @@ pub(super) fn torn_logs(view: &View, tops: BTreeSet<Vec<u8>>, at: &Occasion) -> 
         Ok(find(
             layout,
             tops,
-            MAX_ENTRIES,
+            (MAX_DIRECTORIES, MAX_ENTRIES),
             |name, directory| !name.starts_with(b".") && changed_s(directory).is_some(),
             |_, file| changed_s(file) >= Some(since_s),
         ))

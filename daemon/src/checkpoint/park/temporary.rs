@@ -16,17 +16,18 @@ use crate::base::priority::{inherited, urgent};
 use crate::checkpoint::admit::{Account, Prospect};
 use crate::checkpoint::error::{Result, declined, unavailable};
 use crate::checkpoint::files::common;
-use crate::checkpoint::files::restore::{Restored, Wish, restore};
+use crate::checkpoint::files::restore::{Restored, Wish, restore, used_by};
 use crate::checkpoint::files::saved::{foresee_losses, save_temporary};
 use crate::checkpoint::format::{Detail, Part};
 use crate::checkpoint::reader::Reader;
+use crate::checkpoint::records::Summary;
 use crate::checkpoint::store::Claim;
 use crate::checkpoint::writer::Writer;
 use crate::checkpoint::{Images, lock, new_id, wait};
 use crate::migration::logins;
 use crate::process::{proc, wrappers};
 use crate::transport::messages::Prepare;
-use crate::transport::messages::checkpoint::{Head, Purpose};
+use crate::transport::messages::checkpoint::{Head, ImageRequest, Purpose};
 
 /// How long logins and resumes wait for the files of all users after a boot. systemd gives the daemon 90 s to start.
 const NAMES_IN: Duration = Duration::from_secs(45);
@@ -128,12 +129,13 @@ impl Images {
         )
     }
 
-    /// See [`Wish`] for the last two arguments.
+    /// See [`Wish`] for the last arguments. The `directories` are those of a program that gets only what it uses.
     fn unpack(
         &self,
         claim: &Claim,
         files: &Head,
         covers: &dyn Fn(&std::path::Path) -> bool,
+        directories: Option<&[&[u8]]>,
         accepted: &[String],
     ) -> Result<Restored> {
         let image = Reader::open(claim, files)?;
@@ -143,7 +145,8 @@ impl Images {
         let wish = Wish {
             covers,
             is_other_boot: files.boot != self.boot || !files.trouble.is_empty(),
-            needed: &[],
+            undoes_logout: directories.is_some(),
+            needed: directories.unwrap_or_default(),
             accepted,
         };
         restore(&view, &image, &wish)
@@ -157,7 +160,8 @@ impl Images {
         accepted: &[String],
     ) -> Result<Head> {
         wait(logins::keep(head.uid));
-        let Restored { mut notes, missing } = self.unpack(claim, &head, &|_| true, accepted)?;
+        let Restored { mut notes, missing } =
+            self.unpack(claim, &head, &|_| true, None, accepted)?;
         head.trouble.clear();
         if let Some(missing) = missing {
             let advice = format!("`ssictl resume {}` tries again", head.id);
@@ -187,13 +191,34 @@ impl Images {
     pub(in crate::checkpoint) fn restore_files(
         &self,
         program: &Head,
-        accepted: &[String],
+        (detail, summary): (&Detail, &Summary),
+        ask: &ImageRequest,
     ) -> Result<Vec<String>> {
+        let accepted = &ask.files;
         let Some((claim, files)) = self.claim_files(&program.files, program.uid)? else {
             return Ok(Vec::new());
         };
-        let notes = if self.restores.are_shared(program) {
-            self.unpack(&claim, &files, &|_| false, accepted)
+        let are_here = files.boot == self.boot && files.trouble.is_empty();
+        let notes = if are_here && program.is_once() && !ask.all_files {
+            let used = used_by(detail, summary);
+            let above = detail
+                .open
+                .iter()
+                .filter_map(|file| file.path.rsplitn(2, |b| *b == b'/').nth(1));
+            let working = detail.request.dirs.iter().map(Vec::as_slice);
+            let directories = Vec::from_iter(above.chain(working));
+            // The rules for open files decide about those.
+            let is_open = |path: &std::path::Path| {
+                detail
+                    .open
+                    .iter()
+                    .any(|file| proc::path(&file.path) == path)
+            };
+            let covers = |path: &std::path::Path| used.contains(path) && !is_open(path);
+            self.unpack(&claim, &files, &covers, Some(&directories), accepted)
+                .map(|restored| restored.notes)
+        } else if self.restores.are_shared(program) {
+            self.unpack(&claim, &files, &|_| false, None, accepted)
                 .map(|checked| checked.notes)
         } else {
             self.put_files(&claim, Head::clone(&files), accepted)
@@ -259,7 +284,13 @@ impl Images {
         if let Some((claim, files)) = self.claim_files(&files.id, files.uid)?
             && files.boot != self.boot
         {
-            self.unpack(&claim, &files, &|path| !path.starts_with(RUNTIME), &[])?;
+            self.unpack(
+                &claim,
+                &files,
+                &|path| !path.starts_with(RUNTIME),
+                None,
+                &[],
+            )?;
         }
         Ok(())
     }

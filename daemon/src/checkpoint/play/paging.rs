@@ -23,6 +23,7 @@ use unum_api::failure::Failure;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::checkpoint::error::{Error, Result, shown};
+use crate::checkpoint::files::rotation::OVERTAKEN;
 use crate::checkpoint::format::{Entry, Slot};
 use crate::checkpoint::frames::{described, end_of, slots_of};
 use crate::checkpoint::pages::Batch;
@@ -92,14 +93,18 @@ fn refusal(v: &Notice, path: &[u8]) -> Error {
             format!("{}: {error}", Step::failed(v.step())),
         ),
         libc::ESTALE => Failure::declined(
-            "file-unfit",
+            OVERTAKEN,
             format!(
                 "{}: it cannot be opened again: {error}; try again, or do without a directory with --accept FILE",
                 shown(path)
             ),
         ),
         _ => Failure::declined(
-            "file-unfit",
+            if errno == libc::ENOENT {
+                OVERTAKEN
+            } else {
+                "file-unfit"
+            },
             format!(
                 "{}: it cannot be opened, locked or bound again: {error}",
                 shown(path)

@@ -184,6 +184,9 @@ pub struct ImageRequest {
     /// For [`Deed::Reserve`]: the processes of the receiver that the sender has restarted.
     #[prost(message, repeated, tag = "10")]
     pub strays: Vec<Stray>,
+    /// For a restart: also the temporary files that the program does not use. Since protocol 16.
+    #[prost(bool, tag = "20")]
+    pub all_files: bool,
 }
 
 /// What is asked.
