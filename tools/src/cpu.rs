@@ -26,6 +26,7 @@ use unum_api::mounts;
 use unum_api::session::SESSION;
 
 use crate::fail::{Fail, printable};
+use crate::sys::as_started;
 use crate::{bind, out, run, shell};
 
 const SERVER: &str = "/usr/lib/openssh/sftp-server";
@@ -112,7 +113,7 @@ pub(crate) fn cpu(socket: &Path, a: &Cpu) -> Result<Infallible, Fail> {
     };
     Err(Fail::unrunnable(
         &words[0].to_string_lossy(),
-        &Command::new(&words[0]).args(&words[1..]).exec(),
+        &as_started(Command::new(&words[0]).args(&words[1..])).exec(),
     ))
 }
 
@@ -130,7 +131,10 @@ fn again(socket: &Path, a: &Cpu, journey: &Journey) -> Result<Infallible, Fail> 
         "--",
         &a.node,
     ]);
-    Err(Fail::unrunnable(SESSION, &command.args(&a.run).exec()))
+    Err(Fail::unrunnable(
+        SESSION,
+        &as_started(command.args(&a.run)).exec(),
+    ))
 }
 
 /// The directories of the caller that the target would not have. None lies in another.

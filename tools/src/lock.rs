@@ -36,6 +36,7 @@ use unum_pod_commands::units::seconds;
 
 use crate::fail::Fail;
 use crate::out::{Output, Show, print, table};
+use crate::sys::as_started;
 use crate::{ask, out};
 
 /// Longest wait for the daemon's answer, not counting the wait for a lock.
@@ -243,7 +244,7 @@ pub(crate) fn run(socket: &Path, a: &LockRun) -> Result<ExitCode, Fail> {
     };
     let (mut lease, reply) = acquire(socket, a)?;
     let signals = Signals::new().map_err(|e| Fail::other(&e))?;
-    let child = Command::new(program)
+    let child = as_started(&mut Command::new(program))
         .args(arguments)
         .env(TOKEN, reply.token.to_string())
         .env(SESSION, reply.session)

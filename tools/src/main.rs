@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 //! ssictl, the command line tool of a Unum cluster.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod account;
 mod acl;
@@ -46,6 +46,7 @@ mod site;
 mod status;
 mod store;
 mod stream;
+mod sys;
 mod ties;
 mod token;
 mod top;

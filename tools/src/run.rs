@@ -28,6 +28,7 @@ use crate::checkpoint::Protection;
 use crate::fail::Fail;
 use crate::migrate::{BEST, Choice, best};
 use crate::shell;
+use crate::sys::as_started;
 
 /// `ssictl run`.
 #[derive(Args, Debug)]
@@ -86,7 +87,7 @@ pub(crate) fn run(socket: &Path, a: &Run) -> Result<ExitCode, Fail> {
         (None, Some(node)) => move_to(socket, &node)?,
         (None, None) => {}
     }
-    let error = Command::new(program).args(arguments).exec();
+    let error = as_started(Command::new(program).args(arguments)).exec();
     Err(Fail::unrunnable(&program.to_string_lossy(), &error))
 }
 
@@ -105,7 +106,7 @@ fn with_address(socket: &Path, address: Ipv4Addr, node: Option<String>, run: &[O
         pid: std::process::id(),
     };
     match ask::order(socket, "TakeAddress", &parameters) {
-        Ok(()) => Fail::unrunnable(SESSION, &command.args(run).exec()),
+        Ok(()) => Fail::unrunnable(SESSION, &as_started(command.args(run)).exec()),
         Err(fail) => fail,
     }
 }
@@ -153,7 +154,7 @@ pub(crate) fn named(socket: &Path, name: &str) -> Result<Node, Fail> {
 /// other node.
 pub(crate) fn move_to(socket: &Path, node: &str) -> Result<(), Fail> {
     let other = |e: io::Error| Fail::other(&e);
-    let mover = Command::new(env::current_exe().map_err(other)?)
+    let mut mover = Command::new(env::current_exe().map_err(other)?)
         .arg("--socket")
         .arg(socket)
         .args(["migrate", &std::process::id().to_string(), "--to", node])
@@ -166,11 +167,12 @@ pub(crate) fn move_to(socket: &Path, node: &str) -> Result<(), Fail> {
         .map_err(other)?;
     let said = mover
         .stdout
+        .take()
         .map(io::read_to_string)
         .transpose()
         .map_err(other)?;
-    // The other process is a child of this one on the home node. It does not exist here, so its exit status cannot be
-    // read.
+    // The program must not inherit this child. The wait fails if SIGCHLD is ignored, and then leaves none either.
+    let _ = mover.wait();
     let reply: Value = serde_json::from_str(&said.unwrap_or_default()).unwrap_or_default();
     if reply.is_object() && reply.get("error").is_none() {
         return Ok(());

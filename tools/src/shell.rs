@@ -17,6 +17,7 @@ use unum_api::session::{COMMON_TMP, SESSION, SOURCE, has_common_shm};
 
 use crate::fail::Fail;
 use crate::out;
+use crate::sys::as_started;
 
 /// Configuration of pam_namespace(8). It names a directory that nothing uses, so that the module creates a mount
 /// namespace and runs the script.
@@ -92,7 +93,7 @@ pub(crate) fn shell(a: &Session) -> Result<ExitCode, Fail> {
     if let Some(text) = &a.command {
         command.arg("-c").arg(text);
     }
-    Err(Fail::unrunnable(SESSION, &command.exec()))
+    Err(Fail::unrunnable(SESSION, &as_started(&mut command).exec()))
 }
 
 /// The command that runs another one in a session with these options. The words of the other one have to be added.
@@ -152,7 +153,7 @@ pub(crate) fn again_in_session() -> Fail {
     };
     let mut command = in_session(std::iter::empty());
     command.arg(own).args(env::args_os().skip(1));
-    Fail::unrunnable(SESSION, &command.exec())
+    Fail::unrunnable(SESSION, &as_started(&mut command).exec())
 }
 
 /// Turns logins into cluster sessions, or back into ordinary ones. With `force`, also if homes stay open by that.

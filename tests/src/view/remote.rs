@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use crate::harness::cluster::{Cluster, N1, N2};
 use crate::harness::host::eventually;
 use crate::harness::proc::{End, Io, Proc, Start};
+use crate::harness::script;
 use crate::harness::suite::Test;
 use crate::process::signal;
 
@@ -19,6 +20,7 @@ const LOOK: Duration = Duration::from_secs(60);
 pub fn tests() -> Vec<Test> {
     vec![
         Test::new("view-run", run).calm(),
+        Test::new("view-run-exec", like_exec).calm(),
         Test::new("view-run-terminal", run_terminal).calm(),
         Test::new("signal-from-target", signal::from_target).calm(),
     ]
@@ -72,6 +74,32 @@ fn run(cluster: &Cluster) -> Result<()> {
     })?;
     cluster.sh(N1, &format!("kill {}", proc.pid()))?;
     proc.must_end(End::Signal(15))
+}
+
+/// Each launcher hands over the children, descriptors and signal state that a plain exec would.
+fn like_exec(cluster: &Cluster) -> Result<()> {
+    const PROBE: &str = r#"#!/usr/bin/perl
+print "child: ", wait, "\n";
+opendir my $fds, "/proc/self/fd";
+print "fds: @{[sort readdir $fds]}, input: ", readlink("/proc/self/fd/0"), "\n";
+open my $status, "<", "/proc/self/status";
+print grep /^(Sig(Pnd|Blk|Ign)|ShdPnd)/, <$status>;
+"#;
+    const STEPS: &str = r#"export SHELL=/home/user/like-exec
+        start() { user perl -MPOSIX -e "$state; exec @ARGV" -- "$@" </dev/null 7</dev/null; }
+        same() { diff <(start $SHELL) <(start ssictl "$@") >&2 || { echo "$state: $*" >&2; return 1; }; }
+        for state in 1 '$SIG{PIPE} = "IGNORE"; sigprocmask(SIG_BLOCK, POSIX::SigSet->new(SIGCHLD, SIGUSR1))' 'POSIX::close(0)'; do
+            same run --on n2 -- $SHELL
+            same cpu n2
+            # The C library gives a set-user-ID program all standard streams.
+            [[ $state = *close* ]] || same shell
+        done
+        state='$SIG{PIPE} = $SIG{CHLD} = "IGNORE"; POSIX::close(0)'
+        same run --on n2 -- $SHELL
+        same lock u1000/like-exec -- $SHELL
+        rm $SHELL"#;
+    cluster.write(N1, "/home/user/like-exec", 0o755, PROBE.as_bytes())?;
+    script::sh(cluster, N1, STEPS).map(drop)
 }
 
 /// `ssictl run` in a terminal, with job control.

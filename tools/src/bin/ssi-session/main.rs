@@ -12,6 +12,8 @@
 
 mod bindings;
 mod directory;
+#[path = "../../sys.rs"]
+mod launch;
 mod owner;
 mod sys;
 mod trees;
@@ -126,7 +128,7 @@ fn main() -> ExitCode {
     if let Err(e) = entered.and_then(|()| give_up_rights()) {
         return fail(FAILED, e);
     }
-    let error = Command::new(program).args(arguments).exec();
+    let error = launch::as_started(Command::new(program).args(arguments)).exec();
     let status = match error.kind() {
         std::io::ErrorKind::NotFound => NOT_FOUND,
         _ => NOT_RUNNABLE,
