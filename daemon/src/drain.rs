@@ -304,6 +304,7 @@ impl Drainer {
         to: &ToCaller,
     ) -> Result<(), Failure> {
         let mut moves = Moves::new(self.node.own(), user, plan.dry_run, plan.strict, until);
+        moves.goes_down = plan.until_boot || plan.rolling;
         if plan.may_park() {
             moves.roster = Some(self.roster().await?);
         }
@@ -349,6 +350,7 @@ impl Drainer {
                 moves.ledger().watch(pane);
             }
         }
+        self.fetch_appenders(moves, &named, to).await?;
         let (roles, services) = (self.node.roles().await?, named.clone());
         let look = move || {
             let (mut found, programs) = (Temporary::default(), roles.here(services).programs());

@@ -27,6 +27,7 @@ mod sandbox_network;
 pub mod sessions;
 pub mod shared_mounts;
 pub mod source;
+pub mod split_files;
 pub(crate) mod state;
 pub mod steps;
 pub mod stub;

@@ -28,6 +28,7 @@ mod rolling;
 mod room;
 pub(crate) mod services;
 mod shutdown;
+mod split;
 mod sudo;
 mod temporary;
 mod trouble;
@@ -73,6 +74,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forecast-drain", forecast::drain),
         Test::new("forecast-park", forecast::park).on(Leg::Single),
         Test::new("drain-attach", attach::login),
+        Test::new("drain-attach-sudo", attach::sudo),
         Test::new("drain-attach-moves", attach::moves),
         Test::new("drain-attach-dev-tty", attach::dev_tty),
         Test::new("drain-attach-reboot", attach::reboot),
@@ -104,6 +106,11 @@ pub fn tests() -> Vec<Test> {
         Test::new("sudo-openers", sudo::openers),
         Test::new("sudo-deputy", sudo::deputy),
         Test::new("sudo-signals", sudo::signals).calm(),
+        Test::new("sudo-sudoers", sudo::sudoers),
+        Test::new("drain-split", split::temporary),
+        Test::new("drain-split-convoy", split::convoy).on(Leg::Nfs),
+        Test::new("drain-split-away", split::away).on(Leg::Nfs),
+        Test::new("drain-split-stays", split::stays).on(Leg::Nfs),
         Test::new("drain-temporary", temporary::files),
         Test::new("drain-temporary-fork-server", temporary::fork_server),
         Test::new("drain-temporary-locked", temporary::locked_directory),

@@ -17,7 +17,9 @@ use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use ssi::proto::attach::MAX_TEXT_BYTES;
 use unum_api::INTERFACE;
-use unum_api::terminal::{AttachParameters, AttachReply, KeptTerminal, TerminalsReply};
+use unum_api::terminal::{
+    AttachParameters, AttachReply, KeptTerminal, PRIVILEGED_LOGIN, TerminalsReply,
+};
 use unum_api::varlink::Client;
 
 use crate::fail::{Fail, printable};
@@ -147,7 +149,11 @@ impl Viewer<'_> {
                     (reached, misses) = (Instant::now(), 0);
                     self.show(&reply)?;
                 }
-                Err(fail) if reached.elapsed() > BACK_IN => return Err(fail),
+                Err(fail)
+                    if reached.elapsed() > BACK_IN || fail.reason() == Some(PRIVILEGED_LOGIN) =>
+                {
+                    return Err(fail);
+                }
                 Err(_) => {
                     // One list may miss a login that moves.
                     misses = if self.may_live() { 0 } else { misses + 1 };

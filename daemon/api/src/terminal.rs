@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::base64;
 
+/// The code with which only root can attach to a login.
+pub const PRIVILEGED_LOGIN: &str = "privileged-login";
+
 /// Answer of `Terminals`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct TerminalsReply {
@@ -54,7 +57,7 @@ pub struct AttachParameters {
 /// Answer of `Attach`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct AttachReply {
-    /// The present viewer.
+    /// The number of the caller, or another one if the caller was replaced.
     pub viewer: u64,
     /// Where `output` begins.
     pub shown: u64,

@@ -66,6 +66,11 @@ impl Images {
         Arc::strong_count(&self.parks.under_way) > 1 || self.is_shutting_down.load(SeqCst)
     }
 
+    /// Whether a shutdown is to park the programs that are still here.
+    pub(crate) fn parks_at_shutdown(&self) -> bool {
+        self.store.settings.park_at_shutdown
+    }
+
     /// Nothing is restarted any more. Waits for what is, so that it is parked again.
     pub(crate) async fn shut_down(&self) {
         self.is_shutting_down.store(true, SeqCst);

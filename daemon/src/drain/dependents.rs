@@ -10,6 +10,7 @@ use ssi::proto::uapi::FATE_OF_DESCENDANT;
 use unum_api::failure::Failure;
 
 use super::Drainer;
+use crate::migration::split_files::logs_on_nfs;
 use crate::migration::state::directories::unshared_directories;
 use crate::process::{proc, programs, ties};
 use crate::this_node::blocking;
@@ -42,10 +43,10 @@ pub fn find(
             .filter_map(|member| files.remove(member))
             .flatten();
         let names = BTreeSet::from_iter(open.map(|file| file.name));
-        let directories = match drained.allocates(pid) {
-            true => unshared_directories(&members),
+        let (directories, logs) = match drained.allocates(pid) {
+            true => (unshared_directories(&members), logs_on_nfs(&members)),
             false if names.is_empty() => continue,
-            false => Vec::new(),
+            false => Default::default(),
         };
         let program = Dependent {
             pid,
@@ -54,6 +55,7 @@ pub fn find(
             members,
             files: names.into_iter().take(MAX_FILES).collect(),
             directories,
+            logs: logs.into_iter().take(MAX_FILES).collect(),
         };
         bytes += program.encoded_len();
         if bytes > MAX_MESSAGE_BYTES / 2 {

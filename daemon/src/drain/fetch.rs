@@ -3,7 +3,7 @@
 //! A program that has left earlier may still have files open here. Only a move for good takes them along, so a drain fetches the
 //! program, and moves it again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use unum_api::failure::Failure;
 
@@ -12,8 +12,10 @@ use super::moves_of_drain::Moves;
 use super::{Drainer, losses};
 use crate::base::user::User;
 use crate::migration::route::Route;
-use crate::placement::reports::{ToCaller, send_all, stays};
+use crate::migration::split_files::logs_on_nfs;
+use crate::placement::reports::{ToCaller, notes, send_all, stays, warns};
 use crate::process::object::Object;
+use crate::process::proc;
 use crate::process::programs::{Here, Program};
 use crate::process::service::Service;
 use crate::this_node::blocking;
@@ -30,6 +32,69 @@ fn may_go_along(file: &Object) -> bool {
 }
 
 impl Drainer {
+    /// Brings the programs home that append to a file on NFS together with programs on another node. This node makes all their appends,
+    /// and only a convoy can do without it.
+    pub(super) async fn fetch_appenders(
+        &self,
+        moves: &Moves,
+        named: &[Service],
+        to: &ToCaller,
+    ) -> Result<(), Failure> {
+        let (own, roles) = (self.node.own(), self.node.roles().await?);
+        if moves.until.is_some() || roles.deputies.is_empty() {
+            return Ok(());
+        }
+        let here = move || Vec::from_iter(proc::all().filter(|pid| !roles.away.contains(pid)));
+        let (told, _) = losses::ask_nodes(self, moves).await;
+        let mut logs = BTreeMap::from([(own, blocking(move || logs_on_nfs(&here())).await?)]);
+        for (node, told) in &told {
+            let all = told.programs.iter().flat_map(|program| &program.logs);
+            logs.insert(*node, all.cloned().collect());
+        }
+        let mut shared = BTreeMap::new();
+        for (host, told) in &told {
+            let is_shared = |path: &&String| {
+                logs.iter()
+                    .any(|(node, logs)| node != host && logs.contains(*path))
+            };
+            for program in &told.programs {
+                let log = program.logs.iter().chain(&program.files).find(is_shared);
+                shared.extend(log.map(|log| (program.pid, log.escape_debug().to_string())));
+            }
+        }
+        for program in self
+            .programs_among(shared.keys().copied().collect(), named)
+            .await?
+        {
+            let (pid, comm, about) = (
+                program.pid,
+                program.comm.escape_debug(),
+                moves.about(program.pid),
+            );
+            let came = match moves.dry_run {
+                true => self.placement.why(about, Some(own)).await.map(drop),
+                false => self
+                    .placement
+                    .migrate(about, own, true, &|_| {})
+                    .await
+                    .map(drop),
+            };
+            let what = format!(
+                "{pid} {comm} appends to {} with programs on other nodes",
+                shared[&pid]
+            );
+            let report = match came {
+                Ok(()) => notes(format!("{what}, so it first comes to {own}")),
+                Err(Failure::NoProcess(_)) => continue,
+                Err(f) => warns(format!(
+                    "{what}, and may lose lines, because it cannot join them: {f}"
+                )),
+            };
+            send_all(to, [report]).await;
+        }
+        Ok(())
+    }
+
     /// Moves those of the programs that are `away` again for which that may help, and reports what the others lose.
     pub(super) async fn settle_earlier(
         &self,

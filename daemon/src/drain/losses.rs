@@ -80,7 +80,7 @@ fn silence(node: NodeId) -> Progress {
 }
 
 /// Asks all nodes at once. Returns their answers, and warnings about those that are missing or not whole.
-async fn ask_nodes(
+pub(super) async fn ask_nodes(
     drainer: &Drainer,
     moves: &Moves,
 ) -> (BTreeMap<NodeId, Dependents>, Vec<Progress>) {

@@ -14,10 +14,13 @@ use super::moves_of_drain::Moves;
 use super::parking::BETTER_PARKED;
 use super::{Drainer, convoys, losses};
 use crate::base::turns::Turn;
+use crate::migration::carry::outgoing;
 use crate::migration::intent::Intent;
+use crate::migration::other_users::SUDOERS;
 use crate::migration::plan::capacity::NO_ROOM;
 use crate::migration::plan::{Fate, add_note, listed};
 use crate::migration::source::DryRun;
+use crate::migration::split_files::{SPLIT_FILE, logs_on_nfs, must_reopen_temporary};
 use crate::migration::state::ports::PORT_IN_USE;
 use crate::migration::steps::Phase;
 use crate::placement::About;
@@ -46,6 +49,26 @@ fn cannot_listen(failure: &Failure) -> bool {
     matches!(failure, Failure::Refused(r) if r.reason == Reason::TargetRefused && r.detail == errno)
 }
 
+/// The code of a refusal that holds only as long as the program goes on without its move.
+fn precaution(failure: &Failure) -> Option<&'static str> {
+    [SPLIT_FILE, SUDOERS]
+        .into_iter()
+        .find(|code| failure.declined_as() == Some(code))
+}
+
+/// Refuses a move after which one of these logs on NFS would be open only on the drained node.
+fn must_keep_logs(logs: &BTreeSet<String>, run: &DryRun) -> Result<(), Failure> {
+    let mut lost = run.plan.losses();
+    lost.retain(|object| matches!(object, Object::File(path) if logs.contains(path)));
+    listed(&lost).map_or(Ok(()), |names| {
+        let text = format!(
+            "it would lose what it appends to {names}: a program that does not move with it writes there too, or {} cannot open that",
+            run.target.node
+        );
+        Err(Failure::declined(SPLIT_FILE, text))
+    })
+}
+
 /// The next attempt after a move for good has failed. It is better to lose listening unix sockets than the program. The last
 /// attempt is an ordinary move.
 pub(super) fn without_sockets(failed: About, failure: &Failure) -> Option<About> {
@@ -56,6 +79,7 @@ pub(super) fn without_sockets(failed: About, failure: &Failure) -> Option<About>
     (!failed.intent.forwards && cannot_listen(failure)).then_some(About {
         intent: Intent {
             leaves_listeners: true,
+            is_last_chance: failed.intent.is_last_chance,
             ..intent
         },
         ..failed
@@ -78,6 +102,8 @@ struct Targets<'a> {
     lacks_room: bool,
     /// Whether one of them has a port of it in use.
     lacks_port: bool,
+    /// Why one of them would take it only as its last chance.
+    precaution: Option<&'static str>,
 }
 
 impl<'a> Targets<'a> {
@@ -111,6 +137,7 @@ impl<'a> Targets<'a> {
             refusals: BTreeSet::new(),
             lacks_room: false,
             lacks_port: false,
+            precaution: None,
         })
     }
 
@@ -149,10 +176,11 @@ impl<'a> Targets<'a> {
             return Box::pin(self.next(about)).await;
         }
         let text = Vec::from_iter(std::mem::take(&mut self.refusals)).join("; ");
-        Err(match self.lacks_room {
-            true => Failure::declined(NO_ROOM, text),
-            false if self.lacks_port => Failure::declined(PORT_IN_USE, text),
-            false => Failure::Unavailable(text),
+        Err(match self.precaution {
+            Some(code) => Failure::declined(code, text),
+            None if self.lacks_room => Failure::declined(NO_ROOM, text),
+            None if self.lacks_port => Failure::declined(PORT_IN_USE, text),
+            None => Failure::Unavailable(text),
         })
     }
 
@@ -170,6 +198,7 @@ impl<'a> Targets<'a> {
     fn note(&mut self, refusal: &Failure) {
         self.lacks_room |= refusal.declined_as() == Some(NO_ROOM);
         self.lacks_port |= refusal.declined_as() == Some(PORT_IN_USE);
+        self.precaution = self.precaution.or(precaution(refusal));
         self.refusals.insert(refusal.to_string());
     }
 
@@ -218,8 +247,9 @@ impl Drainer {
             // A client that went alone would find a stranger at the port of its server.
             (is_foreseen || moves.until.is_some())
                 && !matches!(f.declined_as(), Some(PORT_IN_USE | BETTER_PARKED))
+                && precaution(f).is_none()
         };
-        let move_all = |all| self.move_away(moves, all, &was_tried, to);
+        let move_all = |all| self.move_unless_kept(moves, all, &was_tried, to);
         let reports = convoys::or_one_by_one(convoy, may_part, move_all).await;
         for report in &reports {
             moves.ledger().watch(report);
@@ -253,11 +283,31 @@ impl Drainer {
         self.must_be_cordoned()
     }
 
+    /// Like [`Self::move_away`]. A [`precaution`] is dropped for programs that would otherwise end with this node.
+    async fn move_unless_kept(
+        &self,
+        moves: &Moves,
+        convoy: Vec<Program>,
+        was_tried: &AtomicBool,
+        to: &ToCaller,
+    ) -> Result<Vec<Drained>, Failure> {
+        let attempt = |is_last_chance| {
+            Box::pin(self.move_away(moves, &convoy, is_last_chance, was_tried, to))
+        };
+        let moved = attempt(false).await;
+        let is_at_stake = moves.goes_down && moved.as_ref().err().and_then(precaution).is_some();
+        match is_at_stake && !self.would_be_parked(moves, &convoy).await {
+            true => attempt(true).await,
+            false => moved,
+        }
+    }
+
     /// Moves programs to the best other node, in one image. After an error, none has moved.
     async fn move_away(
         &self,
         moves: &Moves,
-        convoy: Vec<Program>,
+        convoy: &[Program],
+        is_last_chance: bool,
         was_tried: &AtomicBool,
         to: &ToCaller,
     ) -> Result<Vec<Drained>, Failure> {
@@ -273,7 +323,8 @@ impl Drainer {
                 end_turn();
             }
         };
-        let wanted = convoys::about(moves.user, &convoy)?;
+        let mut wanted = convoys::about(moves.user, convoy)?;
+        wanted.intent.is_last_chance = is_last_chance;
         if !moves.dry_run {
             self.may_begin(moves)?;
         }
@@ -291,10 +342,21 @@ impl Drainer {
         let is_outsider = |pid: u32| {
             !members.contains(&pid) && (proc::is_alive(pid) || moves.ledger().has_moved(pid))
         };
+        let look = move || {
+            let pids = wanted.companions.moving(wanted.pid, false);
+            if outgoing::is_possible(wanted.pid) {
+                must_reopen_temporary(&pids)?;
+            }
+            Ok::<_, Failure>(logs_on_nfs(&pids))
+        };
+        let logs = match is_last_chance {
+            true => BTreeSet::new(),
+            false => blocking(look).await??,
+        };
         let mut targets = Targets::new(self, moves, &convoy[0])?;
         let (run, mut moved) = loop {
             let (about, run) = targets.next(wanted).await?;
-            if self.is_better_parked(moves, &convoy, &run.plan).await {
+            if self.is_better_parked(moves, convoy, &run.plan).await {
                 let (node, bytes) = (run.target.node, run.target.fit.bytes);
                 moves.room.give_back(node, convoy[0].uid, bytes);
                 let names = listed(&run.plan.losses()).unwrap_or_default();
@@ -302,6 +364,26 @@ impl Drainer {
                     BETTER_PARKED,
                     format!("a move would lose {names}"),
                 ));
+            }
+            let (node, staying) = (run.target.node, run.plan.losses());
+            let stale = convoy
+                .iter()
+                .zip(&seen)
+                .find_map(|(program, (one_node, _))| {
+                    one_node.warning(
+                        program.pid,
+                        node,
+                        &staying,
+                        mappers,
+                        moves.user,
+                        is_outsider,
+                    )
+                });
+            let stale = stale.filter(|_| !is_last_chance);
+            let stale = stale.map_or(Ok(()), |text| Err(Failure::declined(SPLIT_FILE, text)));
+            if let Err(f) = must_keep_logs(&logs, &run).and(stale) {
+                targets.failed(about, run, f)?;
+                continue;
             }
             if moves.dry_run {
                 break (run, None);

@@ -44,6 +44,8 @@ pub(super) struct Moves {
     pub(super) dry_run: bool,
     /// A program stays rather than lose something.
     pub(super) strict: bool,
+    /// Whether the node goes down afterwards, also with programs that stay.
+    pub(super) goes_down: bool,
     /// What can be parked, if that is better than to lose something by a move.
     pub(super) roster: Option<std::sync::Arc<crate::checkpoint::Roster>>,
     /// The first processes of the programs that stay for that reason.
@@ -72,6 +74,7 @@ impl Moves {
             user,
             dry_run,
             strict,
+            goes_down: false,
             roster: None,
             parked: tokio::sync::Mutex::default(),
             until,

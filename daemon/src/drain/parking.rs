@@ -312,8 +312,22 @@ impl Drainer {
 
     /// Whether these programs can be parked. If so, they count against the room on the disk.
     async fn reserve_park(&self, moves: &Moves, convoy: &[Program]) -> bool {
-        let has_all = |roster: &Arc<Roster>| convoy.iter().all(|program| roster.has(program.pid));
-        let Some(roster) = moves.roster.as_ref().filter(|roster| has_all(roster)) else {
+        self.reserve_in(moves.roster.as_deref(), moves, convoy)
+            .await
+    }
+
+    /// The same for a node that goes down, whose shutdown parks if its drain does not.
+    pub(super) async fn would_be_parked(&self, moves: &Moves, convoy: &[Program]) -> bool {
+        let mut roster = moves.roster.clone();
+        if roster.is_none() && self.images.parks_at_shutdown() {
+            roster = self.roster().await.ok();
+        }
+        self.reserve_in(roster.as_deref(), moves, convoy).await
+    }
+
+    async fn reserve_in(&self, roster: Option<&Roster>, moves: &Moves, convoy: &[Program]) -> bool {
+        let has_all = |roster: &&Roster| convoy.iter().all(|program| roster.has(program.pid));
+        let Some(roster) = roster.filter(has_all) else {
             return false;
         };
         // The disk needs room for all of them.

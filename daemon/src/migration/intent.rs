@@ -41,6 +41,8 @@ pub(crate) struct Intent {
     pub returns: bool,
     /// Whether they return into a unit that confines them as now, by its mounts and by the filters of its cgroup.
     pub in_unit: bool,
+    /// Whether the processes would end with their node if they stayed. Then split files and `sudoers` refuse nothing.
+    pub is_last_chance: bool,
     pub accepts: Accepts,
 }
 
@@ -53,6 +55,7 @@ impl Intent {
         follows_listener: false,
         returns: false,
         in_unit: false,
+        is_last_chance: false,
         accepts: Accepts::Losses,
     };
     pub(crate) const BALANCE: Self = Self {

@@ -13,7 +13,8 @@ use ssi::proto::uapi::{Reason, STATE_GUEST};
 use tokio::task::spawn_blocking;
 use unum_api::failure::Failure;
 
-use crate::base::accounts::among;
+use crate::base::accounts::{self, Kind, among};
+use crate::base::command;
 use crate::base::guest_policy::Policy;
 use crate::migration::layout::Layout;
 use crate::migration::plan::paths;
@@ -26,6 +27,10 @@ use crate::this_node::blocking;
 use crate::transport::messages::MAX_DIRS;
 use crate::transport::messages::plan::{OpenFile, OtherUsers, WorkingDirectory};
 use crate::worker::Worker;
+
+/// The code with which `sudoers` refuses a tree.
+pub const SUDOERS: &str = "sudoers";
+const SUDO: &str = "/usr/bin/sudo";
 
 /// The `loginuid` of a process that comes from no login.
 const NO_LOGIN: u32 = u32::MAX;
@@ -173,6 +178,31 @@ pub async fn admit(own: NodeId, policy: &Policy, uid: u32) -> Result<(), Failure
         "{own}: it has processes of other users, and user {uid} is in none of the sudo_groups there ({groups})"
     );
     Err(Failure::refused(Reason::NotHosted, text))
+}
+
+/// Checks that sudo on the node `own` would give the user `uid` a shell of root. A node without sudo has only its groups.
+///
+/// # Errors
+/// [`SUDOERS`].
+pub async fn ask_sudoers(own: NodeId, uid: u32) -> Result<(), Failure> {
+    let allows = move || {
+        if uid == 0 || !std::path::Path::new(SUDO).exists() {
+            return true;
+        }
+        let name = accounts::names(Kind::User, &[uid]).ok();
+        // sudo prints the command only if it is allowed.
+        let ask = |name: String| {
+            command::output(["30", SUDO, "-nl", "-U", &name, "-u", "root", "/bin/sh"]).ok()
+        };
+        let said = name.and_then(|mut names| names.remove(&uid)).and_then(ask);
+        said.is_some_and(|said| said.ends_with(b"/sh\n"))
+    };
+    blocking(allows).await?.then_some(()).ok_or_else(|| {
+        let text = format!(
+            "{own}: it has processes of other users, and sudo there would give user {uid} no shell of root"
+        );
+        Failure::declined(SUDOERS, text)
+    })
 }
 
 /// Looks for their directories as the module will: root also tries as the user `first`. Blocks.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use ssi::proto::attach::Exchange;
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
+use unum_api::terminal::PRIVILEGED_LOGIN;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::Placement;
@@ -94,6 +95,12 @@ pub(crate) async fn terminals_here(
     }
     let (head, input) = Exchange::read_from_prefix(&exchange)
         .map_err(|_| Failure::Unavailable("the request is cut short".to_owned()))?;
+    if head.at.viewer == 0 && uid != 0 {
+        let own = module.terminals(uid).await.map_err(|e| failure(0, e))?;
+        if own.iter().any(|[leader, ..]| *leader == pid) {
+            blocking(move || must_be_unprivileged(pid, uid)).await??;
+        }
+    }
     let request = [Exchange { uid, ..head }.as_bytes(), input].concat();
     let answer = module.exchange(pid, &request).await;
     told.exchange = answer.map_err(|e| match e.errno() {
@@ -102,6 +109,26 @@ pub(crate) async fn terminals_here(
         _ => failure(pid, e),
     })?;
     Ok(told)
+}
+
+/// Refuses a new viewer of a login in which sudo or su runs. Any process of its user can ask, and has given no password. Blocks.
+fn must_be_unprivileged(leader: u32, uid: u32) -> Result<(), Failure> {
+    let users = |pid| std::fs::read_link(proc::living(pid).join("ns/user")).ok();
+    // The other IDs in a user namespace are the user's own subordinate ones.
+    let is_privileged = |pid: &u32| {
+        proc::uids(*pid).iter().any(|other| *other != uid)
+            && proc::is_alive(*pid)
+            && proc::terminal(*pid).is_some()
+            && users(*pid) == users(std::process::id())
+    };
+    let found = proc::family(leader).into_iter().find(is_privileged);
+    found.map_or(Ok(()), |pid| {
+        let text = format!(
+            "{pid} {} runs in that login with the rights of another user: end it, or use `sudo ssictl attach {leader}`",
+            proc::comm(pid).escape_debug()
+        );
+        Err(Failure::declined(PRIVILEGED_LOGIN, text))
+    })
 }
 
 /// Blocks.

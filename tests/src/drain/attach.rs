@@ -115,6 +115,53 @@ for call in (b'Terminals"', b'Attach","parameters":{{"pid":{pid},"node":2,"viewe
     log_out(attach(cluster, N1, pid)?)
 }
 
+/// While sudo runs in a kept login, its viewer goes on. No other process of the user gets in, also not with a guessed number.
+pub(super) fn sudo(cluster: &Cluster) -> Result<()> {
+    let pid = drained_login(cluster, "")?;
+    cluster.sh(
+        N2,
+        "echo 'user ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/user",
+    )?;
+    let mut viewer = attach(cluster, N3, pid)?;
+    ask(
+        &mut viewer,
+        "sudo sh -c 'echo is-$(id -un); exec sh'",
+        "is-root",
+    )?;
+    cluster.sh(N2, "rm /etc/sudoers.d/user")?;
+    let calls = format!(
+        r#"import _socket
+s = _socket.socket(1); s.connect("/run/ssid/io.unum.Cluster")
+for viewer in 1, 2, 0:
+    s.send(b'{{"method":"io.unum.Cluster.Attach","parameters":{{"pid":{pid},"node":2,"viewer":%d,"shown":0,"typed":0,"rows":0,"columns":0,"input":""}}}}\0' % viewer)
+    print(s.recv(99999).decode()[:-1])"#
+    );
+    let other = cluster.exec_as_user(N3, &["python3", "-Sc", &calls], SOON)?;
+    let said = other.text();
+    let parts = ["\"viewer\":0", "\"viewer\":3", "privileged-login"];
+    let is_kept_out = said.lines().count() == 3
+        && said
+            .lines()
+            .zip(parts)
+            .all(|(line, part)| line.contains(part));
+    ensure!(is_kept_out, "{}", other.evidence());
+    ask(&mut viewer, "echo still-$(id -un)", "still-root")?;
+    ask(&mut viewer, "\x1d", "goes on running")?;
+    viewer.must_end(End::Exit(0))?;
+    let words = ["ssictl", "attach", &pid.to_string()];
+    let start = Start::system(&words).home(N3).io(Io::Terminal);
+    let mut refused = Proc::start(cluster, &start)?;
+    refused.wait_line(&format!("sudo ssictl attach {pid}"), SOON)?;
+    refused.must_end(End::Exit(5))?;
+    let mut root = Proc::start(cluster, &start.root())?;
+    root.wait_line("[attached to", SOON)?;
+    root.input(b"exit\n")?;
+    cluster.sh(N2, "while pgrep -x sudo; do sleep 0.2; done")?;
+    ask(&mut root, "\x1d", "goes on running")?;
+    root.must_end(End::Exit(0))?;
+    log_out(attach(cluster, N3, pid)?)
+}
+
 /// The viewer follows the login home, away again, and back to its deputies. A job that leaves alone has the terminal, too.
 pub(super) fn moves(cluster: &Cluster) -> Result<()> {
     let pid = drained_login(cluster, "sed -u s/^/got-/")?;

@@ -344,7 +344,7 @@ os.unlink(gone.name); import fcntl; fcntl.flock(local, fcntl.LOCK_EX)";
     remove_leftovers(cluster, N1)
 }
 
-/// What only later programs have to mind is a note. An outsider who has a mapping already is a warning.
+/// What only later programs have to mind is a note. An outsider who has a mapping already keeps the writer here.
 fn notes(cluster: &Cluster) -> Result<()> {
     let site = Site::new(cluster)?;
     let code = format!(
@@ -375,6 +375,7 @@ log = mmap.mmap(os.open('log', 0), 1, prot=1); os.system('exec 2>&1; ssictl drai
         ["process", "a process of another user"]
             .iter()
             .all(|who| warned.contains(&format!("{warning} {who}")))
+            && warned.contains(&format!("{pid} job (user 1000) stays"))
             && said.contains("safe to reboot"),
         "{warned}\n{said}"
     );

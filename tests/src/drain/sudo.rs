@@ -158,6 +158,35 @@ pub(super) fn guards(cluster: &Cluster) -> Result<()> {
     })
 }
 
+/// The group alone gives no shell of root on a node whose `sudoers` allows less. A shutdown parks the tree instead.
+pub(super) fn sudoers(cluster: &Cluster) -> Result<()> {
+    with_sudo(cluster, || {
+        let less = "echo 'user ALL=(ALL) !ALL, /usr/bin/id' >/etc/sudoers.d/user";
+        cluster.sh(N3, less)?;
+        remove_leftovers(cluster, N1)?;
+        let start = format!("cd /; {TMUX} new -d sh \\; display -p '#{{pid}}'");
+        as_user(cluster, N1, &start)?;
+        ask(cluster, N1, 0, "sudo -i", "root@")?;
+        for words in ["drain n1", "drain n1 --until-boot --deadline 60"] {
+            must_say(
+                cluster,
+                words,
+                1,
+                &["sudo there would give user 1000 no shell"],
+            )?;
+        }
+        ask(
+            cluster,
+            N1,
+            0,
+            "echo $(id -un) on $(hostname); exit",
+            "root on n1",
+        )?;
+        as_user(cluster, N1, &format!("{TMUX} kill-server"))?;
+        must_say(cluster, "node uncordon n1", 0, &[]).map(drop)
+    })
+}
+
 /// These guards also hold in a drain if no process of the user is left above those of root. `migrate` takes them for root's.
 pub(super) fn background(cluster: &Cluster) -> Result<()> {
     const SLICE: &str = "/sys/fs/cgroup/user.slice";

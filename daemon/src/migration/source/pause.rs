@@ -10,8 +10,10 @@ use unum_api::failure::Failure;
 
 use super::Order;
 use super::survey::Survey;
+use crate::migration::carry::Scope;
 use crate::migration::harmless::{Unasked, judge_again};
 use crate::migration::plan::Plan;
+use crate::migration::split_files::must_reopen_temporary;
 use crate::module::{Kmod, failure};
 use crate::this_node::blocking;
 
@@ -40,6 +42,9 @@ async fn work(paused: &Paused<'_>) -> Result<Vec<(Attr, Vec<u8>)>, Failure> {
     if let Some(Unasked::Running(since)) = order.unasked {
         // It has run on since it was found harmless.
         blocking(move || judge_again(&selection.processes(), since)).await??;
+    }
+    if selection.files == Some(Scope::All) && !selection.intent.is_last_chance {
+        blocking(move || must_reopen_temporary(&selection.processes())).await??;
     }
     let mut findings = vec![(Attr::NewNames, paused.plan.directions.new_names.clone())];
     if let Some(luggage) = &paused.survey.luggage {

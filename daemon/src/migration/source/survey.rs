@@ -107,6 +107,9 @@ async fn identify(
     if !intent.forwards {
         others = other_users::with_logins(others, pids, is_parked).await?;
     }
+    if let Some(others) = &mut others {
+        others.asks_sudoers = !intent.is_last_chance;
+    }
     // The clocks are read last, because at the target they lag by the time that the request takes.
     let clocks = clocks::of(pid);
     Ok(Prepare {

@@ -37,8 +37,10 @@ impl IncomingMigrations {
         let first = uids.first().unwrap_or(&u32::MAX);
         for uid in others.logins.iter().chain([first]) {
             other_users::admit(self.own, &policy, *uid).await?;
+            if others.asks_sudoers {
+                other_users::ask_sudoers(self.own, *uid).await?;
+            }
         }
-
         Ok(())
     }
 

@@ -124,6 +124,9 @@ pub struct OtherUsers {
     /// In a tree of root: the users in whose logins its members have become root.
     #[prost(uint32, repeated, tag = "4")]
     pub logins: Vec<u32>,
+    /// Whether the target also asks its `sudoers`.
+    #[prost(bool, tag = "5")]
+    pub asks_sudoers: bool,
 }
 
 /// The working directory of such a member, and its rights to files.

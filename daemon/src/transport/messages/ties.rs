@@ -79,6 +79,9 @@ pub struct Dependent {
     /// If that node is its home: their working directories that are on no shared file system.
     #[prost(bytes = "vec", repeated, tag = "6")]
     pub directories: Vec<Vec<u8>>,
+    /// If that node is its home: the first files on NFS to which they append.
+    #[prost(string, repeated, tag = "7")]
+    pub logs: Vec<String>,
 }
 
 /// How a process has ended.
