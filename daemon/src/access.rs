@@ -4,6 +4,7 @@
 
 pub(crate) mod capabilities;
 pub(crate) mod exports;
+pub(crate) mod restore;
 pub(crate) mod rules;
 #[cfg(test)]
 mod tests;

@@ -17,9 +17,9 @@ const STEPS: &str = concat!(
     include_str!("access/own.sh"),
     include_str!("access/bindings.sh"),
 );
-const PLAIN: [&str; 16] = [
+const PLAIN: [&str; 17] = [
     "tree", "itself", "values", "locks", "ports", "blocked", "crowd", "token", "issuer", "rules",
-    "images", "confined", "records", "backup", "killed", "watchdog",
+    "images", "confined", "records", "backup", "killed", "watchdog", "hidepid",
 ];
 const BOUND: [&str; 3] = ["guards", "bindings", "cpu"];
 
@@ -41,7 +41,10 @@ pub fn tests() -> Vec<Test> {
             .map(|name| one(name, "/home/user")),
     );
     plain()
-        .chain([test("late-reader", Box::new(late_reader))])
+        .chain([
+            test("late-reader", Box::new(late_reader)),
+            test("restore", Box::new(restore)),
+        ])
         .chain(BOUND.map(|name| one(name, nfs::HOME).on(Leg::Nfs)))
         .chain(installed.map(|test| test.on(Leg::Office)))
         .collect()
@@ -104,6 +107,18 @@ fn late_reader(cluster: &Cluster) -> Result<()> {
     )?;
     cluster.start_daemon(N1)?;
     step(cluster, N1, "continue_reader", "")
+}
+
+/// A restore ends the tokens, which may have been revoked since the backup. An ordinary start does not.
+fn restore(cluster: &Cluster) -> Result<()> {
+    step(cluster, N1, "before_restore", "")?;
+    cluster.stop_daemon(N1)?;
+    step(cluster, N1, "restore", "")?;
+    cluster.start_daemon(N1)?;
+    step(cluster, N1, "after_restore", "")?;
+    cluster.stop_daemon(N1)?;
+    cluster.start_daemon(N1)?;
+    step(cluster, N1, "after_next_start", "")
 }
 
 fn restart(cluster: &Cluster) -> Result<()> {

@@ -2,7 +2,7 @@
 
 //! `ssictl ps`.
 //!
-//! The daemon says where processes run. Their users, memory and command lines come from `/proc`, so `hidepid` applies to them.
+//! The daemon says where processes run. Their users, memory and command lines come from `/proc`. Both honour `hidepid`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, IsTerminal};

@@ -23,7 +23,7 @@ const ANSWER_IN: Duration = Duration::from_secs(60);
 /// Longest wait for a daemon that restarts.
 const BACK_IN: Duration = Duration::from_secs(5);
 /// The answers of these are the same for all local users, so they need no lookup of groups.
-const PUBLIC: [&str; 4] = ["Nodes", "Loads", "Ps", "Locate"];
+const PUBLIC: [&str; 3] = ["Nodes", "Loads", "Locate"];
 /// With this, the kernel makes the call again or fails it with `EINTR`, as for any other file. It would reach a program that has
 /// no signal.
 const ERESTARTSYS: Errno = Errno::from_raw_os_error(512);

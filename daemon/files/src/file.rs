@@ -3,6 +3,7 @@
 //! Open files.
 
 mod control;
+pub mod copy;
 mod events;
 mod held;
 mod port;

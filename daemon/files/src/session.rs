@@ -300,13 +300,14 @@ fn stat(daemon: &mut Daemon, place: &Place) -> Result<Body> {
     let size = value.value.len() as u64;
     // tar fails if the time changes by itself, and rsync skips a new value of the same size if it does not change at all.
     let time = YEAR_2000_S.saturating_add(value.revision);
+    let (mode, gid) = file::copy::permissions(daemon, place);
     let head = Body::default()
         .number(8, BASIC)
         .bytes(&place.qid().0)
-        .number(4, place.mode());
+        .number(4, mode);
     // Owner and group, links, device, size, block size, blocks, three times, and what is not valid.
     Ok([
-        0,
+        gid << 32,
         1,
         0,
         size,

@@ -3,6 +3,8 @@
 //! Each capability has a key of its own, which signs its first token and is then forgotten. So the cluster stores no secret, and
 //! the removal of the public key revokes all tokens that were derived.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use serde::{Deserialize, Serialize};
 use unum_api::access::engine::{Limits, Question, Wish};
 use unum_api::access::{Capability, CreateCapabilityParameters, CreateCapabilityReply, INVALID};
@@ -24,6 +26,8 @@ const MAX_BYTES: usize = 384 << 10;
 const MAX_TTL_S: u64 = 366 * 86_400;
 
 static TURNS: Turns = Turns::new();
+/// Whether the capabilities come from a backup, and have yet to be deleted.
+pub(super) static ARE_RESTORED: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Issued {
@@ -63,6 +67,16 @@ pub(crate) fn invalid(why: &str) -> Failure {
     Failure::declined(INVALID, format!("the token is not valid: {why}"))
 }
 
+/// Refuses until the tokens of a restored state have ended.
+fn must_be_settled() -> Result<(), Failure> {
+    match ARE_RESTORED.load(Ordering::SeqCst) {
+        true => Err(Failure::Unavailable(
+            "this node was restored from a backup, and waits for a quorum to end its tokens".into(),
+        )),
+        false => Ok(()),
+    }
+}
+
 pub(crate) fn all(state: &State) -> Vec<Issued> {
     let lists = state
         .kv
@@ -77,6 +91,7 @@ pub(crate) async fn issue(
     p: CreateCapabilityParameters,
     birth: Option<Birth>,
 ) -> Result<CreateCapabilityReply, Failure> {
+    must_be_settled()?;
     if !(1..=MAX_TTL_S).contains(&p.ttl_s) || p.rights.is_empty() {
         return Err(bad(
             "a capability has at least one right, and lasts from a second to a year",
@@ -192,6 +207,7 @@ pub(crate) async fn verify(
     token: String,
     wishes: Vec<Wish>,
 ) -> Result<(Issued, User, Vec<bool>), Failure> {
+    must_be_settled()?;
     let state = node.membership()?.read().await?;
     in_turn(&TURNS, holder, move || {
         let all = all(&state);

@@ -20,6 +20,7 @@ use crate::load::anomaly::Past;
 use crate::load::forecast::Recorder;
 use crate::load::measure::{self, Compared};
 use crate::load::{outlook, probes};
+use crate::process::hidepid;
 use crate::this_node::{ThisNode, blocking};
 use crate::transport::messages::load::Anomaly;
 use crate::transport::messages::load::Load;
@@ -225,6 +226,7 @@ fn usage_here() -> Usages {
         }
     }
     let part = |ns: u64, span: u64| u32::try_from(ns.saturating_mul(1000) / span).unwrap_or(0);
+    let hiding = hidepid::of_machine();
     let mut processes: Vec<Usage> = all
         .into_iter()
         .map(|(pid, p)| {
@@ -235,6 +237,7 @@ fn usage_here() -> Usages {
                 ran_10s: ran(1),
                 ran_60s: ran(2),
                 waited_10s: part(p.waited.sum(SPANS_NS[1], now_ns), SPANS_NS[1]),
+                visibility: Some(hidepid::visibility(pid, hiding)),
             }
         })
         .filter(|u| u.ran_60s > 0 || u.ran_1s > 0 || u.waited_10s > 0)

@@ -73,7 +73,8 @@ impl Caller {
                 missing.push(node);
                 continue;
             };
-            processes.extend(told.processes.into_iter().map(|u| unum_api::ProcessUsage {
+            let shown = self.unhidden(told.processes, |u| u.visibility).await?;
+            processes.extend(shown.into_iter().map(|u| unum_api::ProcessUsage {
                 pid: u.pid,
                 node,
                 ran_1s: part(u.ran_1s),

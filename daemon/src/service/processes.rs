@@ -13,10 +13,12 @@ use unum_api::{
 use super::site::cross_edge;
 use super::{Caller, Client, Last};
 use crate::membership::sites::loans;
+use crate::migration::tree_user;
 use crate::placement::About;
+use crate::process::hidepid;
 use crate::this_node::blocking;
 use crate::transport::messages::ties::{Tie, TieKind};
-use crate::transport::messages::{self, Migrated, Movable, Place, Progress};
+use crate::transport::messages::{self, Migrated, Movable, Place, Progress, Visibility};
 
 /// Reports that can wait to be sent.
 const MAX_REPORTS: usize = 16;
@@ -146,6 +148,29 @@ impl Caller {
         })
     }
 
+    /// Leaves out the processes that `hidepid` hides from the caller, or from the issuer of a remote caller's token.
+    pub(super) async fn unhidden<T: Send + 'static>(
+        &self,
+        mut all: Vec<T>,
+        visibility: fn(&T) -> Option<Visibility>,
+    ) -> Result<Vec<T>, Failure> {
+        let user = match self.is_remote() {
+            true => self.permit(&[READ], "cluster").await?.user,
+            false => self.user,
+        };
+        if user.is_admin {
+            return Ok(all);
+        }
+        blocking(move || {
+            let here = hidepid::of_machine();
+            let account = std::cell::LazyCell::new(|| tree_user::account(user.uid));
+            let is_member = |gid| account.groups.contains(&gid);
+            all.retain(|one| hidepid::shows(visibility(one), here, user.uid, is_member));
+            all
+        })
+        .await
+    }
+
     pub(crate) async fn ps(&self) -> Result<unum_api::PsReply, Failure> {
         self.may_look().await?;
         let node = &self.lifecycle.cluster()?.node;
@@ -164,11 +189,16 @@ impl Caller {
                         place: Place::Guest.into(),
                         comm: loan.comm,
                         lives_without_home: true,
+                        visibility: Some(Visibility {
+                            uid: Some(loan.uid),
+                            hiding: None,
+                        }),
                         ..messages::Process::default()
                     },
                 );
             }
         }
+        all.processes = self.unhidden(all.processes, |p| p.visibility).await?;
         let reply = move || {
             let numbers = |nodes: Vec<NodeId>| nodes.into_iter().map(|n| n.get().into()).collect();
             unum_api::PsReply {

@@ -11,9 +11,9 @@ use unum_state::misbehaviour::Offence;
 use super::{ASK_IN, ThisNode, blocking};
 use crate::module::failure;
 use crate::process::list::{self, Listed};
-use crate::process::proc;
 use crate::process::programs::Here;
 use crate::process::service::Service;
+use crate::process::{hidepid, proc};
 use crate::transport::messages::{List, Processes, Request};
 use crate::transport::scatter_gather;
 
@@ -69,8 +69,15 @@ impl ThisNode {
     async fn make_list(&self) -> Result<Processes, Failure> {
         let records = self.records().await?;
         let own = self.own();
-        let local = blocking(move || proc::local_processes(own)).await;
-        Ok(list::of_this_node(own, &records, local.unwrap_or_default()))
+        blocking(move || {
+            let mut all = list::of_this_node(own, &records, proc::local_processes(own));
+            let hiding = hidepid::of_machine();
+            for one in &mut all.processes {
+                one.visibility = Some(hidepid::visibility(one.pid, hiding));
+            }
+            all
+        })
+        .await
     }
 
     /// The processes of the cluster.

@@ -43,7 +43,7 @@ pub use crate::transport::messages::migration::{
     Processes, Progress, Session, Transfer,
 };
 pub use failed::{Failed, FailedKind};
-pub use usage::{Usage, Usages, Uses};
+pub use usage::{Hiding, Usage, Usages, Uses, Visibility};
 
 /// Maximum length of a message.
 pub const MAX_MESSAGE_BYTES: usize = 1 << 20;

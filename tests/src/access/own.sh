@@ -36,6 +36,7 @@ backup() {
     timeout 30 cp -a /ssi copy
     timeout 30 find /ssi/lock -type f -exec sha256sum {} +
     is "$(find copy -name unum)$(<copy/kv/saved)" 1
+    is "$(find copy/kv -perm -o+w)" ''
     tar -cf all.tar /ssi
     sleep 1
     is "$(stat -c %Y /ssi/kv/saved)" "$stamp"
@@ -47,4 +48,46 @@ backup() {
     is "$(ssictl kv get saved)" 1
     refused '' ssictl --cap token kv put app/x 3
     ssictl kv rm saved
+}
+
+before_restore() {
+    ssictl cap create 'kv:app/*' --rights read >/var/tmp/access/old
+    ssictl cluster token create >/dev/null
+}
+
+# Replaces the files of the state by those of an archive, as the restore of a backup does.
+restore() {
+    cd /var/lib/ssid || return
+    tar -cf /var/tmp/access/ssid.tar agreed ./*.{pem,json}
+    tar -xf /var/tmp/access/ssid.tar
+}
+
+after_restore() {
+    soon 'ssictl cap create "kv:app/*" --rights read >/var/tmp/access/new'
+    refused 'not valid' ssictl --cap /var/tmp/access/old kv ls app/
+    is "$(ssictl cluster token ls -o json)" '[]'
+}
+
+after_next_start() {
+    soon 'ssictl --cap /var/tmp/access/new kv ls app/'
+    ssictl cap revoke /var/tmp/access/new
+}
+
+# Lists of processes show a user no more than the /proc of his node, and that of theirs.
+hidepid() {
+    own=$(sleeper user) others=$(sleeper anna)
+    sees() { "$1" ssictl ps | awk '{ print $1 }' | grep -cxe "$own" -e "$others"; }
+    is "$(sees user)" 2
+    trap 'mount -o remount,hidepid=off,gid=0 /proc' EXIT
+    mount -o remount,hidepid=invisible,gid=1552 /proc
+    soon 'is "$(sees user)" 1'
+    is "$(sees anna) $(sees env)" '2 2'
+    is "$(user ls /ssi/proc | grep -cxe "$own" -e "$others")" 1
+    is "$(user ssictl run --on n2 -- ssictl ps | grep -w -c -e "^ *$own" -e "^ *$others")" 1
+    timeout 20 sh -c 'while :; do :; done' &
+    usage() { "$1" python3 -Sc 'import _socket; s = _socket.socket(1); s.connect("/run/ssid/io.unum.Cluster")
+s.send(b"{\"method\":\"io.unum.Cluster.Usage\"}\0"); print(s.recv(99999))'; }
+    soon 'usage env | grep "\"pid\":$(pgrep -P $!),"'
+    lacks "\"pid\":$(pgrep -P $!)," usage user
+    kill $!
 }

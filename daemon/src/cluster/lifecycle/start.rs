@@ -13,6 +13,7 @@ use unum_api::failure::in_full;
 use unum_raft::Timing;
 use unum_state::reach::Reach;
 
+use crate::access::restore;
 use crate::base::audit;
 use crate::base::config::Config;
 use crate::base::sockets::Sockets;
@@ -136,6 +137,8 @@ async fn start(
     cluster.placement.incoming.set_policy(config.guests.clone());
     let (node, others) = (local_node.node, local_node.others.clone());
     let control: Weak<Cluster> = Arc::downgrade(&cluster);
+    let has_tokens = config.owns_machine && net.peer_table().reach() != Reach::Edge;
+    let restored = has_tokens.then(|| restore::notice(&config.state)).flatten();
     let membership = Membership::open(
         control,
         config,
@@ -147,6 +150,9 @@ async fn start(
     )
     .await?;
     tasks.spawn(Arc::clone(&cluster.locks).restore(Arc::clone(&membership)));
+    if let Some(witness) = restored {
+        tasks.spawn(restore::end_tokens(Arc::clone(&membership), witness));
+    }
     cluster.node.set_membership(membership);
     for other in others {
         Arc::clone(&cluster).enter(other.into());

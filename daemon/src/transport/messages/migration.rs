@@ -550,6 +550,9 @@ pub struct Process {
     /// Number of the node that still has pages of its memory; 0 if there is none, or if the node that runs it does not say.
     #[prost(uint32, tag = "10")]
     pub memory_at: u32,
+    /// Who may see it.
+    #[prost(message, optional, tag = "11")]
+    pub visibility: Option<super::Visibility>,
 }
 
 /// The place of a process, as seen by the reporting node.

@@ -205,6 +205,7 @@ fn answers() -> Vec<Answer> {
         comm: "sleep".to_owned(),
         lives_without_home: true,
         memory_at: 3,
+        visibility: None,
     };
     let certified = Certified {
         certificate: "certificate".to_owned(),
@@ -293,6 +294,7 @@ fn answers() -> Vec<Answer> {
                 ran_10s: 2,
                 ran_60s: 3,
                 waited_10s: 4,
+                visibility: None,
             }],
         }),
         Answer::Terminals(terminals::Terminals::default()),

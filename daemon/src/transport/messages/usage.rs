@@ -32,4 +32,26 @@ pub struct Usage {
     /// Time spent waiting for a processor in the last 10 seconds, in the same unit.
     #[prost(uint32, tag = "5")]
     pub waited_10s: u32,
+    /// Who may see the process.
+    #[prost(message, optional, tag = "6")]
+    pub visibility: Option<Visibility>,
+}
+
+/// Who may see a process.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Visibility {
+    /// Its effective UID.
+    #[prost(uint32, optional, tag = "1")]
+    pub uid: Option<u32>,
+    /// Present if its node hides it from other users.
+    #[prost(message, optional, tag = "2")]
+    pub hiding: Option<Hiding>,
+}
+
+/// The option `hidepid` of a node's `/proc`.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Hiding {
+    /// The group from which nothing is hidden.
+    #[prost(uint32, optional, tag = "1")]
+    pub gid: Option<u32>,
 }
