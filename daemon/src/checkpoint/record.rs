@@ -29,7 +29,7 @@ use super::pages::Batch;
 use super::records::Summary;
 use super::resumable::Candidate;
 use super::store::Claim;
-use super::units::{Units, confinement};
+use super::units::{Role, Units, confinement};
 use super::vet::{Identity, Vetted};
 use super::writer::Writer;
 use super::{Images, connections};
@@ -38,6 +38,7 @@ use crate::migration::carry::counters::is_counters;
 use crate::migration::plan::{Fate, Plan};
 use crate::migration::sandbox::is_of_user;
 use crate::module::tape::Tape;
+use crate::process::service::Service;
 use crate::process::stat::Stat;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
@@ -204,6 +205,15 @@ impl Recording<'_> {
         self.plan
             .about("temporary_files")
             .tell(Fate::Lost, "its runtime directory", notes);
+        // The manager of a service applies all its settings again.
+        let kept = || self.order.units.iter().filter(|u| u.role != Role::Apart);
+        let needs = self.detail.request.needs.iter_mut();
+        for group in needs.flat_map(|needs| &mut needs.cgroups) {
+            let service = Service::of_cgroup(&group.present);
+            if service.is_some_and(|service| kept().any(|unit| unit.is(&service))) {
+                (group.needs_force, group.lost) = (false, None);
+            }
+        }
         self.head.needs_unit = units.as_ref().is_some_and(Units::are_roots);
         match units.filter(|_| !self.order.is_dry) {
             Some(units) => units.write(self.claim),

@@ -467,6 +467,9 @@ impl Images {
             if ask.force {
                 (needs.private_bytes, needs.shared_bytes) = (0, 0);
             }
+            for group in &mut needs.cgroups {
+                group.needs_force &= !(ask.force && ask.about.is_admin);
+            }
         }
         let prepare =
             |request: &Prepare| wait(self.here.incoming.prepare(self.here.own, request.clone()));

@@ -16,6 +16,7 @@ use super::files::{self, View};
 use super::format::Detail;
 use super::records::Summary;
 use crate::base::next_kernel;
+use crate::migration::cgroups::place::must_shed_none;
 use crate::migration::plan::counters::number;
 use crate::transport::messages::checkpoint::Head;
 
@@ -98,8 +99,11 @@ impl Candidate<'_> {
 impl Images {
     /// Makes the checks of a resume for a program that stands still, and changes nothing.
     pub(super) fn rehearse(&self, image: Candidate<'_>, view: &View, at: &Prospect) -> Result<()> {
+        let needs = image.detail.request.needs.as_ref();
+        let cgroups = needs.map_or(&[][..], |needs| &needs.cgroups);
         let checked = self
             .admit_restart(image.head, &image.detail.request)
+            .and_then(|()| Ok(must_shed_none(cgroups)?))
             .and_then(|()| image.admit(at))
             .and_then(|_| files::rehearsal::must_fit(view, image.detail, image.summary))
             .and_then(|()| image.must_find_directories(view, |_| false));

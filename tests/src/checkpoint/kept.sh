@@ -46,6 +46,7 @@ unknown_setting() {
     in_cgroup odd memory.swap.high=4M memory.max=90M
     refused 'would lose the memory.swap.high of odd' user ssictl suspend "$(pid odd)"
     ssictl reboot --dry-run | tee /dev/stderr | grep "memory.swap.high .* administrator's --force"
+    refused 'would not resume' ssictl drain --park
     ssictl drain --park --until-boot --end-unmovable | grep "^$(pid odd) .* is parked"
     forget odd
     refused memory.swap.high ssictl resume "$(pid odd)"

@@ -68,7 +68,9 @@ impl State for Limits {
             }
             None => cgroups::notes(&self.0),
         };
-        let fate = if self.0.iter().any(|group| group.lost.is_some()) {
+        // A parked program loses nothing unasked: its service sets the limit again, or it waits.
+        let is_lost = |group: &Cgroup| group.lost.is_some() && !group.needs_force;
+        let fate = if self.0.iter().any(is_lost) {
             Fate::Lost
         } else if self.0.iter().any(|group| group.outer.is_some()) {
             Fate::Changed
@@ -81,16 +83,14 @@ impl State for Limits {
 
     #[cfg(test)]
     fn examples(table: &mut super::Examples) {
-        for (what, outer, lost) in [
-            ("`MemoryMax=` of its scope", None, None),
-            ("limits within those of a slice", Some("a.slice"), None),
-            ("a firewall rule for its cgroup", None, Some("the rules")),
+        for (what, outer) in [
+            ("`MemoryMax=` of its scope", None),
+            ("limits within those of a slice", Some("a.slice")),
         ] {
             table.row(what, |_, target| {
                 target.fit.knows_cgroups = true;
                 Self(vec![Cgroup {
                     outer: outer.map(Into::into),
-                    lost: lost.map(Into::into),
                     ..Cgroup::default()
                 }])
             });
