@@ -116,6 +116,15 @@ impl Worker {
         )
     }
 
+    /// The same for a request whose memory has to count for the user, even if it is urgent.
+    pub fn within_slice(user: FileUser) -> Self {
+        let terms = Terms {
+            is_limited: true,
+            patience: PATIENCE,
+        };
+        Self::under(terms, user)
+    }
+
     fn under(terms: Terms, user: FileUser) -> Self {
         let team = Arc::new(Team {
             terms,

@@ -153,6 +153,9 @@ pub(super) struct Detail {
     /// For a protected program: the files below its directories that other programs had open for writing. Format 2 lacks them.
     #[prost(bytes = "vec", repeated, tag = "40")]
     pub of_others: Vec<Vec<u8>>,
+    /// In an image of temporary files: how many bytes of them fitted below the memory limit of their user. 0 without a limit.
+    #[prost(uint64, tag = "60")]
+    pub room_bytes: u64,
 }
 
 impl Detail {

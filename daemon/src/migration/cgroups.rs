@@ -3,6 +3,7 @@
 //! A job takes the limits of its scope or unit along. This file finds them at the source; [`place`] applies them at the target. Blocks.
 
 mod create;
+pub(crate) mod files;
 mod firewall;
 pub(crate) mod place;
 mod time;
@@ -214,15 +215,11 @@ fn insert(all: &mut Vec<Cgroup>, group: Cgroup) -> usize {
 
 /// What is different about these cgroups on any target, for people.
 pub(crate) fn notes(all: &[Cgroup]) -> Vec<String> {
-    let lost = all.iter().filter_map(|group| {
-        let what = group.lost.as_ref()?;
-        Some(match group.needs_force {
-            true => format!(
-                "it cannot get {what} again, and so resumes only with an administrator's --force"
-            ),
-            false => format!("it loses {what}"),
-        })
-    });
+    let lost = all
+        .iter()
+        .filter(|group| !group.needs_force)
+        .flat_map(|group| &group.lost)
+        .map(|what| format!("it loses {what}"));
     let unshared = all
         .iter()
         .flat_map(|group| &group.outer)

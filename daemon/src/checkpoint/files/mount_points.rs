@@ -2,6 +2,8 @@
 
 //! Keeps a stored program from starting in a bare mount point, where it would miss its files and write to another disk.
 
+pub(in crate::checkpoint) mod bare;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

@@ -12,6 +12,7 @@ use unum_api::reboot::{BootFate, BootItem, LastBootReply};
 
 use crate::base::clock::now_ms;
 use crate::base::user::User;
+use crate::checkpoint::files::mount_points::bare;
 use crate::checkpoint::restart::MAY_HAVE_RUN;
 use crate::checkpoint::{Images, lock};
 use crate::placement::reports::{ToCaller, for_client};
@@ -202,6 +203,7 @@ impl Images {
     /// What the last reboot has done to the programs that a user may see. `only_news` is for a login: it gets his own programs that
     /// wait, and once what he has lost. Blocks.
     pub(crate) fn last_boot(&self, user: User, only_news: bool) -> LastBootReply {
+        let of_mounts = bare::warnings(user, only_news);
         let _changing = lock(&CHANGING);
         let mut report = Some(self.report())
             .filter(|report| report.boot != self.boot)
@@ -242,6 +244,7 @@ impl Images {
                 .iter()
                 .map(|head| waiting(head, self.barrier.failure(&head.id))),
         );
+        items.extend(of_mounts);
         LastBootReply {
             stopped_ms: Some(report.stopped_ms).filter(|ms| *ms != 0),
             items,

@@ -16,6 +16,7 @@ use crate::base::priority::{inherited, urgent};
 use crate::checkpoint::admit::{Account, Prospect};
 use crate::checkpoint::error::{Result, declined, unavailable};
 use crate::checkpoint::files::common;
+use crate::checkpoint::files::mount_points::bare;
 use crate::checkpoint::files::restore::{Restored, Wish, restore, used_by};
 use crate::checkpoint::files::saved::{foresee_losses, save_temporary};
 use crate::checkpoint::format::{Detail, Part};
@@ -24,10 +25,11 @@ use crate::checkpoint::records::Summary;
 use crate::checkpoint::store::Claim;
 use crate::checkpoint::writer::Writer;
 use crate::checkpoint::{Images, lock, new_id, wait};
-use crate::migration::logins;
+use crate::migration::{cgroups, logins};
 use crate::process::{proc, wrappers};
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::{Head, ImageRequest, Purpose};
+use crate::worker::Worker;
 
 /// How long logins and resumes wait for the files of all users after a boot. systemd gives the daemon 90 s to start.
 const NAMES_IN: Duration = Duration::from_secs(45);
@@ -64,6 +66,14 @@ pub(super) struct Files {
     detail: Detail,
 }
 
+/// Whether the user of an image of files has a memory limit that these will not exceed. Not all may have counted for it before.
+fn fits_below_limit(image: &Reader<'_>) -> bool {
+    let numbers = (0..).take(image.detail.saved.len());
+    let parts = numbers.flat_map(|number| image.parts(Part::Saved, number, 0));
+    let bytes = parts.flatten().map(|part| u64::from(part.bytes));
+    image.detail.room_bytes > 0 && (1..=image.detail.room_bytes).contains(&bytes.sum())
+}
+
 impl Images {
     /// They are read with the groups of the process `pid`.
     pub(super) fn files_of(&self, uid: u32, pid: u32) -> Result<Files> {
@@ -85,6 +95,8 @@ impl Images {
             groups: user.groups,
             closed: account.closures,
             account_groups: account.groups,
+            mount_points: bare::of_user(uid),
+            room_bytes: cgroups::files::room(uid),
             ..Detail::default()
         };
         Ok(Files {
@@ -142,6 +154,11 @@ impl Images {
         let lost = Prospect::now(files, &image.detail)?.admit(files, &image.detail)?;
         let mut view = self.view_of(&image.detail.request)?;
         view.worker.user.groups.retain(|id| !lost.contains(id));
+        bare::note(files.uid, &image.detail.mount_points);
+        if files.boot != self.boot && fits_below_limit(&image) {
+            cgroups::files::keep_slice(files.uid);
+            view.worker = Worker::within_slice(view.worker.user.clone());
+        }
         let wish = Wish {
             covers,
             is_other_boot: files.boot != self.boot || !files.trouble.is_empty(),
