@@ -9,6 +9,8 @@
 //! systemd would also run the commands that stop the service, and their signals would find its processes on any node. So a hold
 //! takes these commands away.
 
+pub mod bus;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};

@@ -4,6 +4,7 @@
 
 mod parked;
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -11,6 +12,7 @@ use std::{fs, io};
 use aws_lc_rs::digest::{Context, SHA256};
 
 use super::anchor;
+use super::hold::bus::Values;
 use super::hold::{Manager, NO_STOP, silent};
 use super::service::Service;
 
@@ -39,13 +41,35 @@ const BEARABLE: [(&str, &[&str]); 7] = [
 
 /// The properties of a unit.
 #[derive(Debug)]
-pub struct Properties(String);
+pub struct Properties {
+    items: Values,
+    /// The same, with the items of each list joined by spaces.
+    texts: BTreeMap<String, String>,
+}
 
 impl Properties {
-    /// The value of one.
+    /// Those of any unit of the manager of `user`, or of the machine. `units` is the directory with the holds. Blocks.
+    pub(crate) fn of(units: &Path, user: Option<u32>, unit: &str) -> io::Result<Self> {
+        let items = Manager::new(units, user).properties(unit)?;
+        let texts = items.iter().map(|one| (one.0.clone(), one.1.join(" ")));
+        let texts = texts.collect();
+        Ok(Self { items, texts })
+    }
+
+    /// The value of one, as [`Manager::properties`] writes it.
     pub(crate) fn get(&self, name: &str) -> &str {
-        let mut all = self.0.lines().filter_map(|line| line.split_once('='));
-        all.find(|one| one.0 == name).map_or("", |one| one.1)
+        self.texts.get(name).map_or("", String::as_str)
+    }
+
+    /// The items of one that is a list. Each command begins with its program.
+    pub(crate) fn items(&self, name: &str) -> &[String] {
+        self.items.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// When an event such as `ActiveEnter` has last happened, in µs since the boot.
+    pub(crate) fn time(&self, event: &str) -> Option<u64> {
+        let text = self.get(&format!("{event}TimestampMonotonic"));
+        text.parse().ok().filter(|at| *at != 0)
     }
 
     /// Whether systemd-run or a spawner has made it.
@@ -53,9 +77,17 @@ impl Properties {
         self.get("Transient") == "yes"
     }
 
+    /// Whether its file comes with a package.
+    pub(crate) fn is_packaged(&self) -> bool {
+        let path = self.get("FragmentPath");
+        path.starts_with("/usr/lib/") || path.starts_with("/lib/")
+    }
+
     /// The setting because of which an anchor cannot run in it.
     pub(crate) fn obstacle(&self) -> Option<String> {
-        let mut all = BEARABLE.iter();
+        // A oneshot that has run its commands, and remains, has nothing left to wait for.
+        let remains = self.get("Type") == "oneshot" && self.get("ActiveState") == "active";
+        let mut all = BEARABLE.iter().filter(|one| !remains || one.0 != "Type");
         let wrong = all.find(|(name, all)| !all.contains(&self.get(name)));
         let has_socket = self.get("TriggeredBy").contains(".socket");
         wrong
@@ -119,7 +151,7 @@ impl UnitFile {
     /// Runs systemctl for it.
     pub(crate) fn systemctl(&self, words: &[&str]) -> io::Result<String> {
         if !self.has_manager() {
-            return Err(io::Error::other("its user has no service manager there"));
+            return Err(no_manager());
         }
         self.manager()
             .systemctl(&[words, &["--", self.service.unit()]].concat())
@@ -127,10 +159,10 @@ impl UnitFile {
 
     /// Its properties.
     pub(crate) fn show(&self) -> io::Result<Properties> {
-        let shown = Properties(self.systemctl(&["show"])?);
-        (!shown.get("ActiveState").is_empty())
-            .then_some(shown)
-            .ok_or_else(silent)
+        if !self.has_manager() {
+            return Err(no_manager());
+        }
+        Properties::of(&self.units, self.service.user, self.service.unit())
     }
 
     /// Whether its manager starts it without being asked, perhaps for another service. Many levels of those count as yes.
@@ -157,6 +189,9 @@ impl UnitFile {
         }
         if shown.is_transient() {
             return has("Transient=yes");
+        }
+        if shown.get("Type") == "oneshot" {
+            return has("Type=oneshot");
         }
         if let Some(what) = shown.obstacle() {
             return has(&what);
@@ -223,10 +258,7 @@ impl UnitFile {
     fn start_with(&self, main: u32, settings: &str) -> io::Result<u32> {
         self.set(settings)?;
         let shown = self.show()?;
-        if !shown
-            .get("DropInPaths")
-            .trim_end_matches('"')
-            .ends_with(DROP_IN)
+        if !shown.get("DropInPaths").ends_with(DROP_IN)
             || !shown.get("ExecStart").contains("--anchor")
             || stops(&shown)
         {
@@ -248,6 +280,10 @@ impl UnitFile {
         }
         self.systemctl(&["stop", ALONE]).map(drop)
     }
+}
+
+fn no_manager() -> io::Error {
+    io::Error::other("its user has no service manager there")
 }
 
 fn not_started() -> io::Error {
