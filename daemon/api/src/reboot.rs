@@ -108,7 +108,7 @@ pub struct BootItem {
     /// The user whom it concerns, unless it concerns the machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<u32>,
-    /// The first process of the program. A warning has none.
+    /// The first process of the program. A warning has none, and neither has a timer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
     /// What has become of it.
@@ -143,7 +143,7 @@ impl BootItem {
         };
         Self {
             uid: Some(program.uid),
-            pid: Some(program.pid),
+            pid: Some(program.pid).filter(|pid| *pid != 0),
             fate,
             text: bounded(text),
         }

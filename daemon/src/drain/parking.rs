@@ -82,7 +82,8 @@ pub(super) async fn park_here(
     if ahead.as_ref().is_some_and(|ahead| ahead.has_taken_time) {
         chosen = choose().await?;
     }
-    let (roster, (programs, staying)) = chosen;
+    let (roster, (programs, mut staying)) = chosen;
+    staying.extend(unkept(images, &roster).await);
     send_all(
         to,
         staying.into_iter().map(Progress::from).collect::<Vec<_>>(),
@@ -92,6 +93,13 @@ pub(super) async fn park_here(
         warn_of_next_kernel(to).await?;
     }
     park(images, plan, roster, programs, to).await
+}
+
+/// The jobs and timers that end with the machine, beside its programs.
+async fn unkept(images: &Arc<Images>, roster: &Arc<Roster>) -> Vec<Drained> {
+    let (images, roster) = (Arc::clone(images), Arc::clone(roster));
+    let find = inherited(move || images.unkept(&roster));
+    blocking(find).await.unwrap_or_default()
 }
 
 /// Writes the memory of programs ahead of their park, unless that is a dry run.
@@ -415,6 +423,12 @@ impl Drainer {
             }
             let parked = BTreeSet::from_iter(programs.iter().map(|program| program.pid));
             staying.retain(|p| !parked.contains(&p.pid));
+            if plan.may_park() {
+                let mut more = unkept(&self.images, &roster).await;
+                // The drain has reported the services that `--service` names.
+                more.retain(|one| staying.iter().all(|p| p.pid != one.pid));
+                staying.extend(more);
+            }
             // Nothing is ended after the deadline, or when an uncordon has cancelled the drain.
             let is_wanted = plan.dry_run
                 || self.must_be_cordoned().is_ok()

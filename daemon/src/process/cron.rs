@@ -2,48 +2,77 @@
 
 //! Tells the jobs of cron that the next boot starts anew, and that would run twice if they were parked. Blocks.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use super::stat::Stat;
+use super::unit_file::Properties;
 use super::{clocks, proc, wrappers};
 use crate::base::accounts::{self, Kind};
 
 /// cron starts the jobs of the boot within this time after its own start.
 const FIRST_JOBS_IN: Duration = Duration::from_secs(30);
+/// Those have started what they leave behind within this time. Many sleep first.
+const LEFT_BEHIND_IN: Duration = Duration::from_mins(10);
 
-/// Whether the `wrapper` of a job is too young for one of the boot.
-fn is_late(wrapper: u32) -> bool {
-    let ages = || {
-        let job = Stat::of(wrapper)?;
-        let cron = Stat::of(job.parent).filter(|cron| cron.comm == job.comm)?;
-        Some(cron.age().saturating_sub(job.age()))
-    };
-    ages().is_some_and(|later| later > FIRST_JOBS_IN)
+/// How long after the first start of cron a process has begun. `units` has the units of systemd.
+fn delay_of(units: &Path, pid: u32) -> Option<Duration> {
+    let time = |unit, event| Properties::of(units, None, unit).ok()?.time(event);
+    // An upgrade may have restarted cron after the end of the boot.
+    let times = [
+        time("cron.service", "InactiveExit"),
+        time("multi-user.target", "ActiveEnter"),
+    ];
+    let first = Duration::from_micros(times.into_iter().flatten().min()?);
+    let began = Duration::from_nanos(Stat::of(pid)?.started_ns().try_into().ok()?);
+    Some(began.saturating_sub(first))
 }
 
-/// The commands of the `@reboot` lines in a crontab. In one of the system, they follow the name of the `user`.
-fn commands_at_boot<'t>(table: &'t str, user: Option<&str>) -> Vec<&'t str> {
+/// The commands of a crontab, each with whether it is one of `@reboot`. In a crontab of the system, they follow the name of the `user`.
+fn commands<'t>(table: &'t str, user: Option<&str>) -> Vec<(bool, &'t str)> {
+    let word = |line: &'t str| line.trim_start().split_once(char::is_whitespace);
     let command = |line: &'t str| {
-        let rest = line.trim().strip_prefix("@reboot")?.trim_start();
-        let Some(user) = user else { return Some(rest) };
-        let (name, rest) = rest.split_once(char::is_whitespace)?;
-        (name == user).then(|| rest.trim_start())
+        let (first, mut rest) = word(line)?;
+        if first.starts_with(|c: char| c == '*' || c.is_ascii_digit()) {
+            rest = (0..4).try_fold(rest, |rest, _| Some(word(rest)?.1))?;
+        } else if !first.starts_with('@') {
+            return None;
+        }
+        if let Some(user) = user {
+            rest = word(rest).filter(|(name, _)| *name == user)?.1;
+        }
+        Some((first == "@reboot", rest.trim()))
     };
     table.lines().filter_map(command).collect()
 }
 
-/// Whether the program `pid` of the user `uid`, which cron has started, may come from an `@reboot` line.
-pub fn starts_at_boot(pid: u32, uid: u32) -> bool {
-    let wrapper = proc::parent(pid).filter(|parent| wrappers::child_of(*parent) == Some(pid));
+/// Whether one of the `commands` of `@reboot` has as many of these arguments as any other command.
+fn resembles_boot(commands: &[(bool, &str)], arguments: &[&str]) -> bool {
+    let name = |word: &str| word.rsplit('/').next().unwrap_or(word).to_lowercase();
+    let names = BTreeSet::from_iter(arguments.iter().flat_map(|one| one.split(' ')).map(name));
+    let score = |(is_of_boot, command): &(bool, &str)| {
+        let words = command.split([' ', '\t', ';', '&', '"', '\'']).map(name);
+        ((&BTreeSet::from_iter(words) & &names).len(), *is_of_boot)
+    };
+    commands.iter().map(score).max().is_some_and(|best| best.1)
+}
+
+/// Whether the program `pid` of the user `uid`, which cron has started, may come from an `@reboot` line. `units` has the units of systemd.
+pub fn starts_at_boot(units: &Path, pid: u32, uid: u32) -> bool {
     // An earlier park would not have stored a job of the boot.
-    if wrapper.is_some_and(|wrapper| clocks::are_own(wrapper) || is_late(wrapper)) {
+    if clocks::are_own(pid) {
         return false;
     }
+    let wrapper = proc::parent(pid).filter(|parent| wrappers::child_of(*parent) == Some(pid));
+    let is_late = || {
+        let within = wrapper.map_or(LEFT_BEHIND_IN, |_| FIRST_JOBS_IN);
+        delay_of(units, wrapper.unwrap_or(pid)).is_some_and(|delay| delay > within)
+    };
     let names = accounts::names(Kind::User, &[uid]).unwrap_or_default();
     let Some(name) = names.get(&uid) else {
-        return true;
+        return !is_late();
     };
     let read =
         |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
@@ -53,30 +82,25 @@ pub fn starts_at_boot(pid: u32, uid: u32) -> bool {
         .chain(["/etc/crontab".into()]);
     let of_system = Vec::from_iter(of_system.map(|path| read(&path)));
     let own = read(&Path::new("/var/spool/cron/crontabs").join(name));
-    let mut commands = commands_at_boot(&own, None);
-    commands.extend(
+    let mut all = commands(&own, None);
+    all.extend(
         of_system
             .iter()
-            .flat_map(|table| commands_at_boot(table, Some(name))),
+            .flat_map(|table| commands(table, Some(name))),
     );
-    if commands.is_empty() {
+    if !all.iter().any(|one| one.0) || is_late() {
         return false;
     }
-    // Nothing tells the line of a job that has left its shell.
-    let line = wrapper.and_then(|_| proc::command_line(pid));
-    let line = String::from_utf8_lossy(&line.unwrap_or_default()).into_owned();
+    let line = proc::command_line(pid).unwrap_or_default();
+    let line = String::from_utf8_lossy(&line);
     match Vec::from_iter(line.split_terminator('\0'))[..] {
         // cron cuts a command at `%`, and removes the backslash before one that stays.
-        [_, "-c", running] => commands.iter().any(|command| {
-            running.starts_with(
-                command
-                    .split(['%', '\\'])
-                    .next()
-                    .unwrap_or_default()
-                    .trim_end(),
-            )
+        [_, "-c", running] if wrapper.is_some() => all.iter().any(|(is_of_boot, command)| {
+            let begin = command.split(['%', '\\']).next().unwrap_or_default();
+            *is_of_boot && running.starts_with(begin.trim_end())
         }),
-        _ => true,
+        // Only its arguments tell the line of a job that has left its shell.
+        ref arguments => resembles_boot(&all, arguments),
     }
 }
 
@@ -85,9 +109,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_users_own_lines_for_the_boot_count() {
+    fn only_the_users_own_lines_count() {
         let table = "# @reboot anna a\n@daily anna b\n @reboot\tanna  c d\r\n@reboot annabel e\n";
-        assert_eq!(commands_at_boot(table, Some("anna")), ["c d"]);
-        assert_eq!(commands_at_boot("@reboot  f\n* * * * * g", None), ["f"]);
+        assert_eq!(commands(table, Some("anna")), [(false, "b"), (true, "c d")]);
+        let table = "A = b\n@reboot  f\n*/5 * * *  * g h";
+        assert_eq!(commands(table, None), [(true, "f"), (false, "g h")]);
+    }
+
+    #[test]
+    fn a_line_for_the_boot_does_not_cost_the_jobs_of_other_lines() {
+        let table =
+            "@reboot /usr/bin/screen -dmS game ./run\n* * * * * screen -dmS sync 'bin/sync'";
+        let is_of_boot = |line: &str| resembles_boot(&commands(table, None), &[line]);
+        assert!(is_of_boot("SCREEN -dmS game ./run"));
+        assert!(!is_of_boot("SCREEN -dmS sync bin/sync"));
+        assert!(is_of_boot("unknown"));
     }
 }

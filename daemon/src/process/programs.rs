@@ -21,6 +21,8 @@ const OF_SYSTEM: &str = "/system.slice/";
 pub const TRANSIENT: &str = "/run/systemd/transient";
 /// Those of them that run jobs of users, guests, or the logins of a machine without pam_systemd.
 const WITH_PROGRAMS: [&str; 4] = ["ssh.service", "cron.service", "atd.service", "ssid.service"];
+/// The UIDs that Debian reserves for packages. systemd-homed and some directories give them to people all the same.
+const OF_DEBIAN: std::ops::Range<u32> = 60_000..65_000;
 /// The processes of a login, which mean nothing on another machine. Root runs them, or one that root runs has started them.
 const PART_OF_LOGIN: [&str; 5] = ["sshd", "sshd-session", "login", "agetty", "ssi-login"];
 
@@ -52,19 +54,23 @@ impl Seen {
     /// Whether it runs where the programs of users do.
     fn is_among_programs(&self, named: &[Service]) -> bool {
         let is_of_person = is_person(self.uid);
-        if drained_service(&self.cgroup, named).is_some() {
-            true
-        } else if self.cgroup.starts_with(OF_USERS) {
-            let unit = Unit::of_cgroup(&self.cgroup);
-            !matches!(
-                unit,
-                Unit::Manager | Unit::ForSessions(_) | Unit::Service(_)
-            )
-        } else if let Some(unit) = self.cgroup.strip_prefix(OF_SYSTEM) {
-            is_of_person && WITH_PROGRAMS.contains(&unit)
-        } else {
-            is_of_person && !self.is_in_pod()
+        match Unit::of_cgroup(&self.cgroup) {
+            _ if drained_service(&self.cgroup, named).is_some() => true,
+            Unit::Manager | Unit::ForSessions(_) => false,
+            Unit::Service(_) => {
+                let unit = self.cgroup.strip_prefix(OF_SYSTEM);
+                is_of_person && unit.is_some_and(|unit| WITH_PROGRAMS.contains(&unit))
+            }
+            _ if self.cgroup.starts_with(OF_USERS) => true,
+            _ => is_of_person && !self.is_in_unit_of_machine() && !self.is_in_pod(),
         }
+    }
+
+    /// Whether it is in a service of the machine, whatever the slice of that, or in a scope beside those.
+    fn is_in_unit_of_machine(&self) -> bool {
+        let service = Service::of_cgroup(&self.cgroup);
+        (self.cgroup.starts_with(OF_SYSTEM) || service.is_some_and(|one| one.user.is_none()))
+            && !self.is_in_pod()
     }
 
     /// The pods of manifests are replaced, and not moved.
@@ -149,7 +155,8 @@ impl Here {
     }
 
     /// The programs of people in units of the machine that are not drained, such as the notebooks of JupyterHub, with their cgroups.
-    /// An account is that of a daemon, whatever its UID, if an installed service runs as it and it cannot log in. People who use only
+    /// An account is that of a daemon, whatever its UID, if it cannot log in, and an installed service runs as it or it is one
+    /// [`OF_DEBIAN`]. People who use only
     /// a browser may have no shell either, but their programs are children of a server, or transient units. Blocks.
     pub fn in_other_units(&self) -> Vec<(Program, String)> {
         let transient = Path::new(TRANSIENT);
@@ -159,10 +166,9 @@ impl Here {
                 .all
                 .get(&program.pid)
                 .is_some_and(|seen| seen.parent == 1);
-            if is_main
-                && program
-                    .service
-                    .is_some_and(|s| !transient.join(s.unit()).exists())
+            let is_installed = |service: Service| !transient.join(service.unit()).exists();
+            if OF_DEBIAN.contains(&program.uid)
+                || is_main && program.service.is_some_and(is_installed)
             {
                 of_services.insert(program.uid);
             }
@@ -175,7 +181,7 @@ impl Here {
             let is_personal = |seen: &Seen| {
                 is_person(seen.uid)
                     && !daemons.contains(&seen.uid)
-                    && seen.cgroup.starts_with(OF_SYSTEM)
+                    && seen.is_in_unit_of_machine()
                     && !self.is_login(seen)
             };
             self.all.get(&pid).is_some_and(is_personal) && !self.is_program(pid)
@@ -199,24 +205,35 @@ impl Here {
         tops.map(program).collect()
     }
 
-    /// The jobs that root or a system account has given to cron, atd or `systemd-run`, except for those of Unum. Blocks.
-    pub fn jobs_of_system(&self) -> Vec<Program> {
-        let job = |(pid, seen): (&u32, &Seen)| {
-            let service = Service::of_cgroup(&seen.cgroup).filter(|one| one.user.is_none())?;
-            let (unit, parent) = (service.unit(), self.all.get(&seen.parent)?);
-            let is_first = match unit.strip_suffix(".service")? {
-                name @ ("cron" | "atd") => parent.comm == name && seen.comm != name,
-                name if name.starts_with("unum-") || name.starts_with("ssi") => false,
-                _ => seen.parent == 1 && Path::new(TRANSIENT).join(unit).exists(),
+    /// The first processes in services and in scopes of `systemd-run` that belong to none of the programs `known`. Most are
+    /// daemons. The jobs of cron, atd and sshd count as first processes.
+    pub fn others(&self, known: &BTreeSet<u32>) -> Vec<Program> {
+        let meant = |pid: u32| {
+            let seen = self.all.get(&pid)?;
+            let is_host = match seen.cgroup.strip_prefix(OF_SYSTEM) {
+                Some("ssh.service") => seen.comm.starts_with("sshd"),
+                unit => unit.is_some_and(|unit| {
+                    WITH_PROGRAMS.contains(&unit)
+                        && unit.strip_suffix(".service") == Some(&seen.comm)
+                }),
             };
-            (is_first && !is_person(seen.uid) && !self.is_program(*pid)).then(|| Program {
-                pid: *pid,
+            let is_in_unit = Service::of_cgroup(&seen.cgroup).is_some()
+                || seen.cgroup.starts_with("/system.slice/run-");
+            (is_in_unit && !is_host && !self.is_login(seen) && !seen.is_in_pod()).then_some(seen)
+        };
+        let first = |&pid: &u32| {
+            let seen = meant(pid)?;
+            let above = std::iter::successors(Some(pid), |pid| Some(self.all.get(pid)?.parent));
+            let is_first = meant(seen.parent).is_none_or(|parent| parent.cgroup != seen.cgroup)
+                && !above.take(self.all.len()).any(|pid| known.contains(&pid));
+            is_first.then(|| Program {
+                pid,
                 uid: seen.uid,
                 comm: seen.comm.clone(),
-                service: Some(service),
+                service: Service::of_cgroup(&seen.cgroup),
             })
         };
-        self.all.iter().filter_map(job).collect()
+        self.all.keys().filter_map(first).collect()
     }
 
     /// The drained services that have processes here.
@@ -345,6 +362,48 @@ mod tests {
                 .eq([11])
         );
         assert!(here.programs().iter().map(|p| p.pid).eq([17]));
+    }
+
+    #[test]
+    fn a_service_is_one_in_any_slice() {
+        let all = BTreeMap::from([
+            (10, seen(1, 1000, "wiki", "/apps.slice/wiki.service")),
+            (
+                11,
+                seen(1, 1000, "job", "/user.slice/user-1000.slice/job.service"),
+            ),
+            (
+                12,
+                seen(1, 64_055, "qemu", "/machine.slice/machine-qemu.scope"),
+            ),
+            (13, seen(1, 60_100, "homed", "/system.slice/cron.service")),
+        ]);
+        let named = Vec::new();
+        let here = Here { all, named };
+        assert!(here.programs().iter().map(|p| p.pid).eq([13]));
+        let in_units = here.in_units_except(&BTreeSet::new());
+        assert!(in_units.iter().map(|p| p.0.pid).eq([10, 11]));
+    }
+
+    #[test]
+    fn jobs_of_root_are_found_and_the_daemons_that_start_them_are_not() {
+        let (cron, ssh) = ("/system.slice/cron.service", "/system.slice/ssh.service");
+        let all = BTreeMap::from([
+            (10, seen(1, 0, "cron", cron)),
+            (11, seen(10, 0, "cron", cron)),
+            (12, seen(11, 0, "sh", cron)),
+            (13, seen(12, 0, "backup", cron)),
+            (14, seen(1, 1000, "job", cron)),
+            (15, seen(14, 0, "sudo", "/system.slice/run-7.scope")),
+            (16, seen(1, 0, "sshd", ssh)),
+            (17, seen(16, 101, "sshd-auth", ssh)),
+            (18, seen(1, 0, "tmux: server", ssh)),
+            (19, seen(1, 0, "dd", "/system.slice/run-8.scope")),
+            (20, seen(1, 0, "nginx", "/system.slice/docker-1.scope")),
+        ]);
+        let named = Vec::new();
+        let others = Here { all, named }.others(&[14].into());
+        assert!(others.iter().map(|p| p.pid).eq([12, 18, 19]));
     }
 
     #[test]

@@ -114,7 +114,7 @@ start_units() {
     soon bash -c 'systemctl show -P Before confined | grep -q ssid-detach'
     systemd-run --unit of-root sleep 5007
     ssictl reboot --dry-run | tee "$LOGS/said" >&2
-    grep '^note: .* sleep in of-root.service would end' "$LOGS/said"
+    grep 'would end: .* sleep: it runs in of-root.service' "$LOGS/said"
     for name in user system at cron; do cat "/proc/$(pid $name)/cgroup"; done >"$LOGS/cgroups"
 }
 

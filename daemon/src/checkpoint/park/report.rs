@@ -3,6 +3,7 @@
 //! Keeps what the drains and parks before a reboot have reported, so that users and administrators can read it afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,8 @@ const FILE: &str = "last-reboot";
 const FORMAT: u32 = 1;
 /// The most items of one user with one fate, and the most of all.
 const MAX_ITEMS: (usize, usize) = (256, 16_384);
+/// A shutdown that comes within this time after a park is the one for which that was made.
+const SHUTDOWN_IN_MS: u64 = 300_000;
 
 /// Held while the file is changed.
 static CHANGING: Mutex<()> = Mutex::new(());
@@ -53,9 +56,9 @@ impl Report {
     /// Adds items. Those about programs replace the earlier ones about the same.
     fn add(&mut self, new: Vec<BootItem>) {
         let is_program = |item: &&BootItem| item.fate != BootFate::Warning;
-        let again = BTreeSet::from_iter(new.iter().filter(is_program).map(|item| item.pid));
+        let again = BTreeSet::from_iter(new.iter().filter(is_program).flat_map(|item| item.pid));
         self.items
-            .retain(|item| !is_program(&item) || !again.contains(&item.pid));
+            .retain(|item| !is_program(&item) || item.pid.is_none_or(|pid| !again.contains(&pid)));
         self.items.extend(new);
         let (mut seen, mut counts) = (BTreeSet::new(), BTreeMap::new());
         self.items.retain(|item| {
@@ -156,15 +159,22 @@ impl Images {
         // An earlier park of this boot may have been undone.
         let parked = self.parked();
         let parked = BTreeSet::from_iter(parked.iter().flat_map(|head| head.ids.iter().copied()));
+        // This shutdown may have stopped a unit that the park before it has named.
+        let follows_park = self.is_shutting_down.load(SeqCst)
+            && now_ms().saturating_sub(report.stopped_ms) < SHUTDOWN_IN_MS;
         report.items.retain(|item| match item.fate {
             _ if report.boot != self.boot => false,
+            BootFate::Lost if follows_park => true,
             BootFate::Resumed => item.pid.is_some_and(|pid| parked.contains(&pid)),
             BootFate::Lost => item
                 .pid
                 .is_some_and(|pid| proc::is_alive(pid) || report.ended.contains(&pid)),
             _ => true,
         });
-        let programs = report.items.iter().filter(|item| item.pid.is_some());
+        let programs = report
+            .items
+            .iter()
+            .filter(|item| item.fate != BootFate::Warning);
         let users = BTreeSet::from_iter(programs.flat_map(|item| [item.uid, None]));
         report.items.retain(|item| users.contains(&item.uid));
         let lost = items.iter().filter(|item| item.fate == BootFate::Lost);

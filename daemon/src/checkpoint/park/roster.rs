@@ -3,14 +3,17 @@
 //! Decides what a park stores: the programs of users, the services that nothing would start again, and those that the
 //! administrator has named. Everything here blocks.
 
+mod boot;
 mod services;
+mod unkept;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use unum_api::failure::Failure;
 use unum_api::reboot::STARTS_ANEW;
 
-use self::services::{Fate, is_among, is_hosted};
+use self::boot::Scripts;
+use self::services::{Fate, is_among, is_hosted, is_visitor};
 use crate::checkpoint::units::ordering::PARKER;
 use crate::checkpoint::units::{Role, Unit, confinement};
 use crate::checkpoint::{Images, hooks};
@@ -48,8 +51,8 @@ pub(crate) struct Roster {
     units: Vec<Unit>,
     /// The local connections that lead to the services of the machine which are kept as a whole.
     pub(crate) served: Reached,
-    /// The jobs of root and of system accounts, which no park stores.
-    of_system: Vec<Program>,
+    /// The first processes of all else that runs in units. See [`unkept`].
+    others: Vec<Program>,
     pub(crate) terms: Terms,
     /// What is to be said if the program with this PID is parked.
     pub(super) remarks: BTreeMap<u32, Progress>,
@@ -140,13 +143,8 @@ impl Roster {
     /// Adds a program, whose service has the `fate`.
     fn add(&mut self, program: Program, fate: Option<&Fate>) {
         let Program { pid, uid, .. } = program;
-        let is_of_cron = || proc::cgroup(pid) == "/system.slice/cron.service";
-        let starts_anew = match fate {
-            None => program.service.is_none() && is_of_cron() && cron::starts_at_boot(pid, uid),
-            Some(fate) => matches!(fate, Fate::StartsAnew),
-        };
-        if starts_anew {
-            let why = Failure::declined(STARTS_ANEW, "systemd or cron starts it anew");
+        if matches!(fate, Some(Fate::StartsAnew)) {
+            let why = Failure::declined(STARTS_ANEW, "systemd starts it anew");
             return self.staying.push(stays_for(program, &why));
         }
         let why = match fate {
@@ -161,13 +159,19 @@ impl Roster {
                 self.remarks.insert(pid, warns_user(uid, text));
                 None
             }
-            Some(Fate::Kept(unit))
+            Some(Fate::OfBoot(unit)) if is_hosted(&program, unit.main) && !is_visitor(pid) => {
+                Some(format!(
+                    "{} starts it anew at the boot; if not, `spawners` in ssid.toml may name that unit",
+                    unit.name
+                ))
+            }
+            Some(Fate::Kept(unit) | Fate::OfBoot(unit))
                 if unit.role != Role::Whole && !is_hosted(&program, unit.main) =>
             {
                 let advice = "which starts anew unless `keep_services` in ssid.toml names it";
                 Some(format!("it is part of {}, {advice}", unit.name))
             }
-            Some(Fate::Kept(unit)) => {
+            Some(Fate::Kept(unit) | Fate::OfBoot(unit)) => {
                 if unit.stops_early && unit.main == pid {
                     let advice = format!("use `ssictl reboot`, or give it Before={PARKER}");
                     let text = format!(
@@ -222,16 +226,24 @@ impl Images {
         };
         here.name(fates.iter().filter(is_whole).map(|one| one.0.clone()));
 
-        let mut roster = Roster {
-            of_system: here.jobs_of_system(),
-            ..Roster::default()
-        };
-        for program in programs(&here) {
-            let fate = program
-                .service
-                .as_ref()
-                .and_then(|service| fates.get(service));
-            roster.add(program, fate);
+        let (mut roster, scripts) = (Roster::default(), Scripts::new(&self.units));
+        let all = programs(&here);
+        roster.others = here.others(&all.iter().map(|program| program.pid).collect());
+        for program in all {
+            let Program { pid, uid, .. } = program;
+            let is_of_cron = || proc::cgroup(pid) == "/system.slice/cron.service";
+            let why = match &program.service {
+                None if is_of_cron() && cron::starts_at_boot(&self.units, pid, uid) => {
+                    "cron starts it anew, by a line with @reboot"
+                }
+                None if scripts.have_started(pid) => "a script of the boot starts it anew",
+                service => {
+                    let fate = service.as_ref().and_then(|service| fates.get(service));
+                    roster.add(program, fate);
+                    continue;
+                }
+            };
+            roster.staying.push(stays(program, why));
         }
         roster.programs.sort_by_key(|program| program.pid);
         if can_keep {
@@ -242,7 +254,7 @@ impl Images {
             roster
                 .units
                 .extend(fates.into_values().filter_map(|fate| match fate {
-                    Fate::Kept(unit) | Fate::Apart(unit, _) => Some(*unit),
+                    Fate::Kept(unit) | Fate::OfBoot(unit) | Fate::Apart(unit, _) => Some(*unit),
                     Fate::Ends(_) | Fate::StartsAnew => None,
                 }));
             roster
@@ -259,6 +271,11 @@ impl Images {
             }
         }
         roster
+    }
+
+    /// The reports about the jobs and timers that end with the machine, and are no programs of a `roster` of all users.
+    pub(crate) fn unkept(&self, roster: &Roster) -> Vec<Drained> {
+        unkept::all(&self.units, &roster.others)
     }
 
     /// What a dry run adds to its reports about programs.
@@ -296,14 +313,6 @@ impl Images {
             missing
                 .map(|name| format!("`keep_services` names {name:?}, of which nothing is parked")),
         );
-        let of_system = roster.of_system.iter().filter_map(|job| {
-            let (comm, unit) = (job.comm.escape_debug(), job.service.as_ref()?.unit());
-            Some(format!(
-                "{} {comm} in {unit} would end: only the jobs of people are kept",
-                job.pid
-            ))
-        });
-        let all = all.chain(of_system);
         all.chain((!hooks::all().is_empty()).then(|| of_hooks.to_owned()))
             .map(notes)
             .collect()

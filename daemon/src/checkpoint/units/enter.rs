@@ -187,13 +187,12 @@ impl Units {
     pub(in crate::checkpoint) fn release(&self, directory: &Path, store: &Store) -> Vec<Unit> {
         /// If a unit lost its placeholder while systemd still waits for that, its start would fail and kill the programs.
         static RELEASING: Mutex<()> = Mutex::new(());
-        // After a boot, that start waits for the whole resume.
         if self
             .services
             .iter()
             .any(|unit| unit.user.is_none() && unit.name == CRON)
         {
-            drop(Manager::new(directory, None).systemctl(&["start", "--no-block", CRON]));
+            leave::resume_cron(directory);
         }
         let is_affected = |unit: &&Unit| match unit.role {
             Role::Host => unit.is_hardened,

@@ -10,12 +10,14 @@ use super::{CRON, Role, Unit, Units, markers};
 use crate::checkpoint::store::Store;
 use crate::process::hold::{Manager, for_each_manager};
 use crate::process::service::Service;
-use crate::process::unit_file::UnitFile;
+use crate::process::unit_file::{Properties, UnitFile};
 use crate::process::{cgroup_limits, job, proc};
 use crate::transport::messages::checkpoint::Purpose;
 
 /// Has a file for each service that is muted, for the next run of the daemon.
 const MUTED: &str = "/run/ssid/muted";
+/// Exists while a park has stopped [`CRON`].
+const PAUSED_CRON: &str = "/run/ssid/paused-cron";
 
 fn note_of(unit: &Unit) -> io::Result<PathBuf> {
     let service = unit.service().ok_or(io::ErrorKind::InvalidFilename)?;
@@ -91,7 +93,10 @@ pub(in crate::checkpoint) fn kill_spawners(
     spared: impl Iterator<Item = u32>,
 ) {
     let awaited = BTreeSet::from_iter(awaited(store));
-    if awaited.contains(&(None, CRON.to_owned())) {
+    if awaited.contains(&(None, CRON.to_owned()))
+        && Properties::of(directory, None, CRON).is_ok_and(|shown| shown.is_active())
+        && fs::write(PAUSED_CRON, "").is_ok()
+    {
         drop(Manager::new(directory, None).systemctl(&["stop", "--no-block", CRON]));
     }
     let spawners = kept.iter().filter(|unit| unit.role == Role::Spawner);
@@ -107,8 +112,16 @@ pub(in crate::checkpoint) fn kill_spawners(
     }
 }
 
+/// Starts [`CRON`] again if a park has stopped it. One that an administrator has stopped stays so.
+pub(super) fn resume_cron(directory: &Path) {
+    if fs::remove_file(PAUSED_CRON).is_ok() {
+        drop(Manager::new(directory, None).systemctl(&["start", "--no-block", CRON]));
+    }
+}
+
 /// Gives the services of a park their own settings back, also those of a park that the last run of the daemon has left unfinished.
 pub(in crate::checkpoint) fn unmute(directory: &Path, store: &Store) {
+    markers::sweep(directory, || awaited(store).collect());
     let notes = fs::read_dir(MUTED).into_iter().flatten().flatten();
     let read =
         |note: fs::DirEntry| serde_json::from_slice::<Unit>(&fs::read(note.path()).ok()?).ok();
