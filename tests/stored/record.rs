@@ -114,7 +114,7 @@ impl Machines {
             };
             let l = Lifecycle::new(Arc::new(config), store, environment);
             l.resume().await.unwrap();
-            tokio::spawn(serve(listener, l));
+            tokio::spawn(serve(listener, l, tokio::runtime::Handle::current()));
         });
         Running {
             _runtime: runtime,

@@ -143,6 +143,11 @@ fn state_of_the_fourth_release_opens_whole() {
     lock_is_still_held(open("15ed100b", 27440));
 }
 
+#[test]
+fn state_of_the_fifth_release_opens_whole() {
+    lock_is_still_held(open("b62f3307", 27450));
+}
+
 fn lock_is_still_held([now, before]: [Value; 2]) {
     assert_eq!(
         (now.as_array().unwrap().len(), &now[0]["name"]),

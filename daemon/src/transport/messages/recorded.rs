@@ -84,6 +84,28 @@ fn admit() -> Admit {
     }
 }
 
+/// The bytes of its origin are also the attribute `trusted.unum.origin` of a cgroup, which outlives a daemon.
+fn needs() -> plan::Needs {
+    let cgroup = plan::Cgroup {
+        origin: plan::Origin {
+            id: 77,
+            path: "/user.slice/job.scope".to_owned(),
+            leaf: "/user.slice/job.scope/inner".to_owned(),
+        },
+        present: "/user.slice/job.scope".to_owned(),
+        limits: [("memory.max".to_owned(), "1048576".to_owned())].into(),
+        trees: vec![4711],
+        members: vec![4711, 4712],
+        outer: Some("/user.slice".to_owned()),
+        lost: Some("io.max".to_owned()),
+        private_bytes: 4096,
+    };
+    plan::Needs {
+        cgroups: vec![cgroup],
+        ..plan::Needs::default()
+    }
+}
+
 fn requests() -> Vec<Request> {
     let migrate = Migrate {
         birth: None,
@@ -121,7 +143,7 @@ fn requests() -> Vec<Request> {
             mounts: Vec::new(),
             session: None,
             address: None,
-            needs: None,
+            needs: Some(Box::new(needs())),
             companions: Vec::new(),
         }),
         Request::Cancel(Cancel { token: 9 }),
@@ -219,6 +241,9 @@ fn answers() -> Vec<Answer> {
     vec![
         Answer::Progress(Progress {
             phase: "frozen".to_owned(),
+            note: "a note".to_owned(),
+            uid: Some(1000),
+            ends: Some(4711),
             ..Progress::default()
         }),
         Answer::Migrated(Migrated {
@@ -241,7 +266,11 @@ fn answers() -> Vec<Answer> {
             equal: vec![true, false],
             mounted: Vec::new(),
             common_shm: false,
-            fit: None,
+            fit: Some(Box::new(plan::Fit {
+                knows_cgroups: true,
+                cgroup_notes: vec!["a note".to_owned()],
+                ..plan::Fit::default()
+            })),
         }),
         Answer::Done(Done {}),
         Answer::Processes(Processes {
@@ -250,6 +279,12 @@ fn answers() -> Vec<Answer> {
         }),
         Answer::Movable(Movable {
             node: 2,
+            plan: vec![plan::PlanItem {
+                kind: "file".to_owned(),
+                object: "/tmp/log".to_owned(),
+                fate: "copied".to_owned(),
+                note: Some("a note".to_owned()),
+            }],
             ..Movable::default()
         }),
         Answer::Failed(Failed {

@@ -158,7 +158,7 @@ fn a_server_in_c_answers_programs_in_other_languages() {
 /// the answers that the others have kept.
 #[test]
 fn released_programs_and_libraries_go_on_working() {
-    for release in ["ab988b61", "15ed100b"] {
+    for release in ["ab988b61", "15ed100b", "b62f3307"] {
         work_with_those_of(release);
     }
 }
