@@ -42,10 +42,10 @@ mod tests {
         };
         for package in ["unum", "modules"] {
             assert_eq!(
-                [6, 7, 10].map(|n| upgrade(package, n).status.success()),
+                [7, 8, 10].map(|n| upgrade(package, n).status.success()),
                 [false, true, true]
             );
-            assert!(String::from_utf8_lossy(&upgrade(package, 6).stderr).contains("to 0.3.0"));
+            assert!(String::from_utf8_lossy(&upgrade(package, 7).stderr).contains("to 0.4.0"));
         }
     }
 

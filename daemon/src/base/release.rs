@@ -48,7 +48,7 @@ impl OwnRelease {
     /// This release.
     pub const PRESENT: Self = Self {
         versions: Versions {
-            oldest: 14,
+            oldest: 15,
             newest: 16,
         },
         format: Format::NEWEST,
@@ -59,8 +59,8 @@ impl OwnRelease {
     #[cfg(test)]
     pub const FIRST: Self = Self {
         versions: Versions {
-            oldest: 14,
-            newest: 14,
+            oldest: 15,
+            newest: 15,
         },
         format: Format::OLDEST,
         name: "",

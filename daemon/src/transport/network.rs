@@ -89,7 +89,7 @@ pub enum Error {
     #[error("connection failed")]
     Io(#[from] std::io::Error),
     /// There is no version of the protocol that both daemons speak.
-    #[error("{node} speaks version {theirs} of the protocol, this node version {ours}: update the older one, from 0.2.0 or before by way of 0.3.0", ours = OwnRelease::PRESENT.versions)]
+    #[error("{node} speaks version {theirs} of the protocol, this node version {ours}: update the older one, from 0.3.0 or before by way of each release", ours = OwnRelease::PRESENT.versions)]
     Version {
         /// The other node.
         node: NodeId,

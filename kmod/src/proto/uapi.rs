@@ -26,7 +26,7 @@ pub const EVENTS: &str = "events";
 pub const VERSION: u8 = 8;
 /// The oldest version that ssid speaks, too: after an upgrade, the module of the last release stays until the next boot. It
 /// ignores attributes that it does not know, and refuses such commands with `EOPNOTSUPP`.
-pub const OLDEST_VERSION: u8 = 7;
+pub const OLDEST_VERSION: u8 = 8;
 
 /// The control device of the module, through which stubs become guests.
 pub const DEVICE: &str = "/dev/ssi";

@@ -39,7 +39,7 @@ pub struct Versions {
 
 /// The versions that this module speaks.
 pub const SPOKEN: Versions = Versions {
-    oldest: 7,
+    oldest: 8,
     newest: 8,
 };
 

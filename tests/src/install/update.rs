@@ -27,9 +27,9 @@ use crate::harness::suite::{Leg, Test};
 use crate::moves::{hop, trip};
 
 /// The commit of the last release.
-pub(crate) const LAST: &str = "15ed100b";
+pub(crate) const LAST: &str = "b62f3307";
 /// Whether this tree has a later format of the replicated state. Only then is there an upgrade to finish.
-const HAS_NEW_FORMAT: bool = true;
+const HAS_NEW_FORMAT: bool = false;
 /// Exit status of `vm/released` if the history of this tree does not contain the release.
 const NO_HISTORY: i32 = 3;
 /// Longest duration of building a release on a busy machine.
@@ -49,8 +49,9 @@ const FINISH: &str = "finish_upgrade_after_s = 2";
 /// Names of the nodes.
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 /// Tests that are repeated with nodes of both releases. Between them, they need most kinds of frames and records.
-const MIXED: [&str; 16] = [
+const MIXED: [&str; 17] = [
     "regs",
+    "identity",
     "signals-state",
     "timer-posix",
     "threads-mixed",
@@ -73,6 +74,7 @@ pub fn tests() -> Vec<Test> {
     let alone = [
         Test::new("old-daemon", |c| stored::parked_by(c, Version::Old)),
         Test::new("new-daemon", |c| stored::parked_by(c, Version::New)),
+        Test::new("taken-over", stored::taken_over),
     ];
     let last = [
         Test::new("daemon", only_daemon),
@@ -200,15 +202,6 @@ fn mixed(cluster: &Cluster, new: Node) -> Result<()> {
         let test = all.iter().find(|test| test.name == name);
         (test.context("no such test")?.body)(cluster).context(name)
     };
-    // Its process has several user IDs. The old module opens files with the effective one, so its user needs sudo.
-    let refusal = run("identity")
-        .err()
-        .context("a user without sudo has moved it")?;
-    ensure!(format!("{refusal:#}").contains("sudo_groups"), refusal);
-    let on_all = |line| cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, line));
-    on_all("gpasswd -a user sudo")?;
-    run("identity")?;
-    on_all("gpasswd -d user sudo")?;
     MIXED.into_iter().try_for_each(run)
 }
 

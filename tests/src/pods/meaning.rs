@@ -49,9 +49,7 @@ pub(super) fn older(cluster: &Cluster) -> Result<()> {
     sh(
         cluster,
         N2,
-        r#"apply() { { deployment old n1 "containers: [{name: a, image: myapp}], $1"; service old old 'type: NodePort, ports: [{port: 8080, nodePort: 30080}]'; } | ssictl apply -f - "${@:2}"; }
-        refused 'n1 has an older release' apply '' -n shop
-        refused 'n1 has an older release' apply 'volumes: [{name: a, emptyDir: {medium: Memory}}]'
+        r#"apply() { { deployment old n1 "containers: [{name: a, image: myapp}], $1"; service old old 'type: NodePort, ports: [{port: 8080, nodePort: 30080}]'; } | ssictl apply -f -; }
         apply 'tolerations: [{key: a}]'; ssictl rollout status deployment/old"#,
     )?;
     until(cluster, N3, "get n1:30080; get n2:30080")?;

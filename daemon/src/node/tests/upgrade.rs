@@ -6,6 +6,17 @@
 use unum_api::admin::SetAddressesReply;
 
 use super::*;
+use crate::base::release::Versions;
+
+/// What `b62f3307` says about itself.
+const LAST: OwnRelease = OwnRelease {
+    versions: Versions {
+        oldest: 14,
+        newest: 15,
+    },
+    format: unum_state::Format::FOURTH,
+    name: "0.4.0",
+};
 
 /// The configuration of a machine that runs `release`.
 fn config(machines: &Machines, machine: u16, release: OwnRelease) -> Config {
@@ -87,6 +98,23 @@ fn nodes_are_upgraded_one_after_the_other() {
 }
 
 #[test]
+fn nodes_go_from_the_last_release_to_this_one_and_back() {
+    let machines = Machines::new(3);
+    let mut all = Vec::from([1, 2, 3].map(|n| start(&machines, n, LAST)));
+    let invitation = machines.found(&all[0], 1);
+    for (node, n) in all.iter().zip(1..).skip(1) {
+        machines.join(node, n, &invitation);
+    }
+    let steps = [1, 2, 3].map(|n| (n, OwnRelease::PRESENT));
+    for (round, (n, release)) in steps.into_iter().chain([(1, LAST)]).enumerate() {
+        // Both daemons use the same port.
+        drop(all.remove(usize::from(n) - 1));
+        all.insert(usize::from(n) - 1, start(&machines, n, release));
+        work_together(&all, round);
+    }
+}
+
+#[test]
 fn a_node_that_is_down_delays_the_end_of_an_upgrade() {
     let machines = Machines::new(3);
     let all = [1, 2, 3].map(|n| start(&machines, n, OwnRelease::FIRST));
@@ -148,9 +176,9 @@ fn machines_of_both_releases_join_while_an_upgrade_is_under_way() {
 fn a_machine_of_a_release_before_the_last_is_refused() {
     let machines = Machines::new(2);
     let older = OwnRelease {
-        versions: crate::base::release::Versions {
-            oldest: 12,
-            newest: 13,
+        versions: Versions {
+            oldest: 13,
+            newest: 14,
         },
         ..OwnRelease::PRESENT
     };

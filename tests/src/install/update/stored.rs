@@ -2,13 +2,14 @@
 
 //! Programs that are on a disk while their machine gets the next release.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
-use super::{Version, begin_with, replace, replace_programs, share};
+use super::{Version, begin_with, install, replace, replace_programs, share};
 use crate::checkpoint::recorded::{boot_empty, park_store, resume_store, steps};
-use crate::harness::cluster::{Cluster, N1, N2, N3};
+use crate::harness::cluster::{Cluster, Kind, N1, N2, N3};
 use crate::harness::host::eventually;
 use crate::harness::members::SOON;
+use crate::harness::script;
 
 /// A single server parks a JVM and other work with the old module and this version of the daemon. The new release resumes it.
 pub(super) fn parked_by(cluster: &Cluster, daemon: Version) -> Result<()> {
@@ -20,6 +21,43 @@ pub(super) fn parked_by(cluster: &Cluster, daemon: Version) -> Result<()> {
     park_store(cluster)?;
     replace(cluster, N1, Version::New)?;
     resume_store(cluster)?;
+    cluster.kill_daemon(N1)?;
+    boot_empty(cluster)
+}
+
+/// The old daemon is killed in a park, in a resume, and while a program lacks pages. The new one goes on from its notes in `/run/ssid`.
+pub(super) fn taken_over(cluster: &Cluster) -> Result<()> {
+    const STEPS: &str = concat!(
+        include_str!("../../checkpoint/reboot.sh"),
+        include_str!("../../checkpoint/pause.sh")
+    );
+    let steps = |text: &str| script::sh(cluster, N1, &format!("{STEPS}\n{text}"));
+    share(cluster, Version::Old)?;
+    share(cluster, Version::New)?;
+    cluster.program(Kind::Static, "sweep", &[N1])?;
+    for (old, new) in [
+        (
+            r#"printf '#!/bin/sh\necho $1 >>%s\n' $LOGS/hook.log | install -D /dev/stdin /etc/ssid/hooks.d/log
+            start_counters; at_moment 'ssictl drain --park' 'has_frozen 1' 'pkill -KILL -x ssid'"#,
+            "ssictl resume --parked || true; soon says hook resume; rm -r /etc/ssid/hooks.d; soon none_is_parked; count_once",
+        ),
+        (
+            "park; at_moment 'ssictl resume --parked' has_used_one 'pkill -KILL -x ssid'",
+            "continue_counters; count_once; end_all",
+        ),
+        (
+            "resume_slowly churn; pkill -KILL -x ssid; sleep 2; (($(mib_of one) < 90))",
+            "is_right one; end_all",
+        ),
+    ] {
+        install(cluster, N1, Version::Old)?;
+        cluster.stop_daemon(N1)?;
+        cluster.start_daemon(N1)?;
+        steps(old)?;
+        install(cluster, N1, Version::New)?;
+        cluster.start_daemon(N1)?;
+        steps(new).context(old)?;
+    }
     cluster.kill_daemon(N1)?;
     boot_empty(cluster)
 }
