@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::harness::cluster::{AT_HOME, Cluster, N1, N2, N3, Node};
 use crate::harness::guide;
+use crate::harness::host::eventually;
 use crate::harness::members::{join_line, ok, whole};
 use crate::harness::packages;
 use crate::harness::place::Doing;
@@ -60,6 +61,14 @@ pub fn booted(cluster: &Cluster, node: Node) -> Result<()> {
         "{node} is {state}, these units have failed: {failed}"
     );
     Ok(())
+}
+
+/// Waits until a machine has shut down by itself.
+pub(crate) fn wait_until_off(cluster: &Cluster, node: Node) -> Result<()> {
+    eventually(TYPED, || {
+        std::thread::sleep(Duration::from_secs(1));
+        Ok((!cluster.is_off(node)?).then(|| format!("{node} runs")))
+    })
 }
 
 pub(crate) fn reboot(cluster: &Cluster, node: Node) -> Result<()> {
@@ -157,6 +166,14 @@ pub fn install_on_all(cluster: &Cluster) -> Result<()> {
             set_up(cluster, on)
         })
         .map(drop)
+}
+
+/// The same, unless an earlier test has.
+pub(crate) fn install_once(cluster: &Cluster) -> Result<()> {
+    match cluster.sh(N1, "test -e /usr/sbin/ssid") {
+        Ok(_) => Ok(()),
+        Err(_) => install_on_all(cluster),
+    }
 }
 
 /// Removes them.

@@ -5,7 +5,7 @@
 use anyhow::{Result, ensure};
 
 use super::rolling::{Job, comes_up, goes_down, must_become};
-use super::setup::{FILES, form_cluster, install, reboot_with};
+use super::setup::{FILES, booted, form_cluster, install, reboot_with, wait_until_off};
 use crate::cluster::cockpit;
 use crate::drain::everyday::Programs;
 use crate::harness::cluster::{Cluster, N1, N2, N3};
@@ -13,6 +13,12 @@ use crate::harness::packages;
 use crate::harness::script::{sh, until};
 use crate::harness::suite::{Leg, Test};
 use crate::{pods, volumes};
+
+const STEPS: &str = concat!(
+    include_str!("../../checkpoint/reboot.sh"),
+    include_str!("../../checkpoint/unnoticed.sh"),
+    include_str!("tour.sh")
+);
 
 pub(super) fn tests() -> [Test; 5] {
     let tests = [
@@ -25,12 +31,22 @@ pub(super) fn tests() -> [Test; 5] {
     tests.map(|test| test.on(Leg::Tour))
 }
 
-/// A single server installs the modules for another kernel, and boots that with a plain `reboot`. A user's tmux goes on.
+/// A single server installs the modules for another kernel, and boots that with `ssictl reboot`. A user's tmux, a unit and a login
+/// from n2 go on.
 fn alone(cluster: &Cluster) -> Result<()> {
-    let [_, old] = packages::releases()?;
-    sh(cluster, N1, &format!("test $(uname -r) = {old}"))?;
+    let step = |on, step: &str| sh(cluster, on, &format!("{STEPS}\n{step}"));
+    let [new, old] = packages::releases()?;
+    step(N1, &format!("test $(uname -r) = {old}"))?;
     let job = Job::start(cluster, N1)?;
-    boot_newest(cluster)?;
+    packages::bring(cluster, N1, FILES, new)?;
+    install(cluster, N1)?;
+    step(N2, "open_login")?;
+    step(N1, "start_unit; ask_for_reboot")?;
+    wait_until_off(cluster, N1)?;
+    cluster.start_with_kernel(N1, packages::series(new))?;
+    booted(cluster, N1)?;
+    step(N1, &format!("test $(uname -r) = {new}; end_unit"))?;
+    step(N2, "end_login")?;
     job.end_at_home(cluster)
 }
 
