@@ -5,6 +5,7 @@
 mod crash;
 mod crowd;
 mod kept;
+mod lived_in;
 pub mod login;
 mod logs;
 mod owners;
@@ -113,6 +114,8 @@ pub fn tests() -> Vec<Test> {
         .chain(logs::tests())
         .chain(stopped::tests())
         .chain(protect::tests())
+        .chain([Test::new("recorded-parks", recorded::servers).on(Leg::Server)])
+        .chain(lived_in::tests())
         .collect()
 }
 

@@ -15,6 +15,7 @@ use crate::harness::cluster::{COMMAND, Cluster, Kind, N1, Node, top};
 use crate::harness::members::{boot, ok};
 use crate::harness::proc::PASSED;
 use crate::harness::script;
+use crate::install::installed::setup::{booted, install_once};
 
 const STEPS: &str = concat!(
     include_str!("../access/common.sh"),
@@ -145,6 +146,27 @@ pub(super) fn stores(cluster: &Cluster) -> Result<()> {
         resume_store(cluster).with_context(|| file.display().to_string())?;
         cluster.kill_daemon(N1)?;
         boot_empty(cluster)?;
+    }
+    Ok(())
+}
+
+/// The parks of installed servers: with a login and its connection, units, and memory that was written ahead.
+pub(super) fn servers(cluster: &Cluster) -> Result<()> {
+    let (directory, archive) = (top()?.join("tests/recorded/servers"), cluster.shared(STORE));
+    install_once(cluster)?;
+    if let Ok(name) = env::var("RECORD") {
+        steps(cluster, N1, "open_server; pack_server")?;
+        fs::write(&archive, cluster.exec(N1, &["cat", STORE])?.stdout)?;
+        xz("-9", &archive, &directory.join(name + ".tar.xz"))?;
+    }
+    for file in recordings(&directory)? {
+        xz("-d", &file, &archive)?;
+        cluster.push(N1, &archive, STORE)?;
+        steps(cluster, N1, "unpack_server")?;
+        boot(cluster, N1)?;
+        booted(cluster, N1)?;
+        steps(cluster, N1, "server_goes_on; clean_server")
+            .with_context(|| file.display().to_string())?;
     }
     Ok(())
 }

@@ -111,3 +111,96 @@ ssi_texts() {
         sed -E 's/[0-9]+/0/g; s/regular.*/file/'
     kill "$pid"
 }
+
+# What only a machine with systemd has: an ssh login with its connection, and units. Each of its programs counts in a file.
+WORK=/tmp/work
+COUNTS=(client login transient kept memory)
+
+keep_service() { sed -i '1i checkpoints.keep_services = ["recorded"]' /etc/ssid/ssid.toml; }
+
+open_server() {
+    keep_service
+    systemctl restart ssid
+    user mkdir $WORK
+    user tee $WORK/count >/dev/null <<<'while sleep 2; do echo $((n += 1)); done'
+    # Its memory is large enough to be written ahead and read lazily, and changes in between. It checks all of it every 8 lines.
+    user tee $WORK/memory.awk >/dev/null <<<'function page(n) { return sprintf("%4000d", n) }
+        BEGIN { for (n = 0; n < 9000; n++) pages[n] = page(n) }
+        { pages[NR] = page(-NR); for (n = NR % 8; n < 9000; n += 8) if (pages[n] != page(n && n <= NR ? -n : n)) exit; print }'
+    printf '%s\n' '[Unit]' After=ssid.service '[Install]' WantedBy=multi-user.target '[Service]' User=user \
+        "ExecStart=sh -c 'exec sh $WORK/count >>$WORK/kept'" >/etc/systemd/system/recorded.service
+    systemctl enable --now recorded
+    systemd-run --unit transient --uid user -p MemoryMax=80M sh -c "exec sh $WORK/count >>$WORK/transient"
+    local start=(systemd-run -q --scope --slice user-1000.slice setpriv --reuid user --regid user --clear-groups env -C "$WORK" setsid -f sh -c)
+    "${start[@]}" 'sh count | mawk -W interactive -f memory.awk >>memory' </dev/null &>/dev/null
+    # The terminal of the login echoes the numbers back to the client.
+    "${start[@]}" "sh count | ssh -tt -o HostKeyAlias=n1 127.0.0.1 'exec cat >>$WORK/login' >>client" </dev/null &>/dev/null
+    soon 'pgrep -xu user cat' || soon 'pgrep -xu user cat'
+    all_count
+    places >/home/user/answers
+}
+
+places() {
+    local pid
+    for pid in $(pgrep -u user -f "^sh $WORK/count") $(pgrep -xu user cat); do
+        echo "$pid $(</proc/"$pid"/cgroup) $(<"/sys/fs/cgroup$(cut -d : -f 3 "/proc/$pid/cgroup")/memory.max")"
+    done
+    loginctl show-session "$(<"/proc/$(pgrep -xu user cat)/sessionid")" -P Name -P RemoteHost -P TTY
+}
+
+# count_on NAME LINES
+count_on() { soon "((\$(grep -c '^[0-9]' $WORK/$1) > $2))"; }
+
+# No number is missing or repeated.
+all_count() {
+    local name lines
+    for name in "${COUNTS[@]}"; do
+        count_on "$name" 0
+        lines=$(grep -c '^[0-9]' "$WORK/$name")
+        count_on "$name" $((lines + 2))
+        awk '/^[0-9]/ && $0 + 0 != ++n { exit 1 }' "$WORK/$name"
+    done
+}
+
+# Writes a job to a file, and parks as `ssictl reboot` does.
+pack_server() {
+    pid=$(job exported)
+    user ssictl checkpoint "$pid" -o /home/user/exported.image
+    kill -- "-$pid"
+    ssictl drain --self --until-boot --park >&2
+    journalctl -u ssid | grep -E 'the pause of .* has skipped [1-9][0-9] MiB'
+    systemctl stop ssid
+    tar -cf /home/store.tar --sort=name -C / var/lib/ssid home/user/{answers,exported.image} \
+        etc/systemd/system/{recorded.service{,.d},multi-user.target.wants/recorded.service}
+    clean_server
+}
+
+unpack_server() {
+    systemctl stop ssid
+    keep_service
+    rm -rf /var/lib/ssid/*
+    tar -xf /home/store.tar -C /
+    # Connections wait for only an hour.
+    sed -i -E "s/(\"parked_ms\":)[0-9]+/\1${EPOCHSECONDS}000/" "$IMAGES"/*/connections
+    sync
+}
+
+server_goes_on() {
+    all_count
+    places | diff /home/user/answers - >&2
+    systemctl is-active recorded transient
+    test ! -e /etc/systemd/system/recorded.service.d/zz-ssid-parked.conf
+    count_on memory $(($(wc -l <$WORK/memory) + 8))
+    user ssictl restart /home/user/exported.image
+    finishes exported
+}
+
+clean_server() {
+    systemctl disable --now recorded
+    systemctl stop transient ssid || true
+    soon '! pkill -KILL -u user'
+    sed -i '/"recorded"/d' /etc/ssid/ssid.toml
+    rm -rf /var/lib/ssid/* /etc/systemd/system/recorded.service{,.d} /home/user/{answers,exported.image} /tmp/exported $WORK
+    systemctl daemon-reload
+    systemctl start ssid
+}

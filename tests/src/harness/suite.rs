@@ -75,7 +75,7 @@ pub enum Leg {
     Single,
     /// The same, until its test makes it a cluster.
     Founder,
-    /// One machine as Debian installs it.
+    /// One machine as Debian installs it, with the same processor on every host.
     Server,
     /// Two such machines, of which the second gets no Unum.
     Pair,
@@ -165,7 +165,7 @@ impl Leg {
             Leg::Kexec => (1, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
             Leg::Single | Leg::Founder => (1, &["--template", "--no-form"]),
-            Leg::Server => (1, &["--stock", "--mem", "2048"]),
+            Leg::Server => (1, &["--stock", "--emulated", "--mem", "2048"]),
             Leg::Pair => (2, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Many => (
