@@ -13,7 +13,7 @@ aligned! {
     /// How far a viewer has come.
     #[derive(Default)]
     pub struct Position {
-        /// Its number. A request with 0 gets the next one, which replaces the present viewer.
+        /// Its number, which only it knows. A request with 0 gets a new one, which replaces the present viewer.
         pub viewer: u64,
         /// The number of bytes of output that were shown or dropped. The text of an answer begins there.
         pub shown: u64,

@@ -124,7 +124,8 @@ pub fn exchange(leader: u32, request: &[u8]) -> Result<KVVec<u8>> {
         return Err(EBUSY);
     }
     if asked.at.viewer == 0 {
-        unseen.at.viewer = unseen.at.viewer.saturating_add(1);
+        // Clients of JSON keep 53 bits.
+        unseen.at.viewer = work::random_nonzero() >> 11 | 1;
         // Programs draw their screen again only if its size has changed.
         relay.resize(asked.rows, asked.columns.saturating_sub(1));
     } else if asked.at.viewer == unseen.at.viewer {
@@ -134,7 +135,9 @@ pub fn exchange(leader: u32, request: &[u8]) -> Result<KVVec<u8>> {
         let taken = relay.master.write(unseen.at.new_input(&asked.at, input));
         unseen.at.typed = unseen.at.typed.wrapping_add(taken as u64);
     } else {
-        return unseen.encode(0);
+        let mut replaced = Unseen::default();
+        replaced.at.viewer = asked.at.viewer ^ 1;
+        return replaced.encode(0);
     }
     let has_more = || relay.master.has_text() || relay.is_printing.load(Ordering::SeqCst);
     if unseen.text.is_empty() && !relay.has_session() && !has_more() {
