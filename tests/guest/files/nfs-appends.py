@@ -26,6 +26,9 @@ def write_rows(who, kept):
         assert os.pread(kept, len(row), os.lseek(kept, 0, os.SEEK_CUR) - len(row)) == row
         with open("reopened", "ab") as file:
             file.write(row)
+        with open(os.open("flagged", os.O_WRONLY | os.O_CREAT), "wb") as flagged:
+            fcntl.fcntl(flagged, fcntl.F_SETFL, os.O_APPEND)
+            flagged.write(row)
 
 
 def alone():
@@ -78,6 +81,6 @@ os.read(moved, 1)
 write_rows("home", kept)
 assert os.wait() == (job, 0)
 assert Path("rewritten").read_text() == "header\nrow\n"
-for name in "rotated", "reopened":
+for name in "rotated", "reopened", "flagged":
     rows = Path(name).read_text().splitlines()
     assert sorted(rows) == sorted(f"{who} {n}" for who in ("job", "home") for n in range(ROWS)), (name, len(rows))

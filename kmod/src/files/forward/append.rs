@@ -95,8 +95,11 @@ fn forward(file: &Held, from: &mut Iter<'_>) -> Result<Option<(usize, i64)>> {
     };
     let written = usize::try_from(answer.result).unwrap_or(0).min(sent);
     from.revert(sent.saturating_sub(written));
-    // Some servers enforce a lock against other clients.
-    if answer.result == 0 || answer.result < 0 && file.is_locked() {
+    // Some servers enforce a lock against other clients. After any other error, the server may have a part of the bytes.
+    let is_locked_out = [EAGAIN, EACCES]
+        .iter()
+        .any(|e| answer.result == i64::from(e.to_errno()));
+    if answer.result == 0 || is_locked_out && file.is_locked() {
         return Ok(None);
     }
     file.refresh_end(size);

@@ -210,7 +210,8 @@ pub trait Devices {
 unsafe fn opened<D: Devices>(call: &mut Entry) {
     // SAFETY: Its caller keeps the file, which nobody uses yet.
     let file = unsafe { Held::lent(call.pointer(1)) };
-    if file.flags() & flag::APPEND != 0 && D::is_away() {
+    // fcntl(2) may set `O_APPEND` later.
+    if file.flags() & flag::ACCMODE != 0 && D::is_away() {
         file.append_through();
     }
 }

@@ -6,9 +6,11 @@ use super::file::{count, length, Held, Iter};
 use crate::proto::file::NfsHandle;
 use crate::sys::c;
 use crate::sys::prelude::*;
+use crate::sys::sync::table::table;
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicPtr, Ordering::Relaxed};
 use kernel::error::{from_err_ptr, to_result};
+use kernel::sync::Arc;
 
 /// Has another node append the next bytes, and consumes those. Returns their number and the offset after them, or `None` if this
 /// node has to append them itself.
@@ -16,8 +18,17 @@ pub type Forward = fn(&Held, &mut Iter<'_>) -> Result<Option<(usize, i64)>>;
 
 static FORWARD: AtomicPtr<Forward> = AtomicPtr::new(null_mut());
 
+/// Longest wait for the other appends of this node to the same file, ms.
+const TURN_MS: u32 = 60_000;
+
+table! {
+    /// The files to which an append is under way, by the addresses of their inodes.
+    appending: ()
+}
+
 /// Sets who forwards appends, once and before any process moves.
 pub fn init(forward: &'static Forward) {
+    appending::init();
     FORWARD.store(core::ptr::from_ref(forward).cast_mut(), Relaxed);
 }
 
@@ -33,6 +44,13 @@ unsafe extern "C" fn append_through(call: *mut c::kiocb, from: *mut c::iov_iter)
         let Some(forward) = FORWARD.load(Relaxed).as_ref().filter(|_| appends) else {
             return count(write_here());
         };
+        // The programs of a convoy are detached one by one. Meanwhile some append through their home, and others through this client.
+        let turn = Arc::new((), GFP_KERNEL)
+            .map_err(Error::from)
+            .and_then(|holder| appending::lock(file.raw_inode() as u64, holder, TURN_MS));
+        if turn.as_ref().is_err_and(|e| *e == EINTR) {
+            return count(Err(EINTR));
+        }
         // The other node does not know the caller's limit of file sizes.
         if c::rlimit(c::RLIMIT_FSIZE) != usize::MAX {
             file.refresh_end(file.cached_size());
