@@ -41,7 +41,7 @@ fn bring_disk(cluster: &Cluster, label: &str, size: &str) -> Result<()> {
 
 fn two_reboots(cluster: &Cluster) -> Result<()> {
     install_once(cluster)?;
-    for (label, size) in [("store", "512M"), ("data", "16M"), ("lib", "96M")] {
+    for (label, size) in [("store", "512M"), ("data", "16M"), ("lib", "128M")] {
         bring_disk(cluster, label, size)?;
     }
     steps(cluster, "set_up")?;

@@ -116,10 +116,19 @@ ssi_texts() {
 WORK=/tmp/work
 COUNTS=(client login transient kept memory)
 
-keep_service() { sed -i '1i checkpoints.keep_services = ["recorded"]' /etc/ssid/ssid.toml; }
+prepare_server() {
+    sed -i '1i checkpoints.keep_services = ["recorded"]' /etc/ssid/ssid.toml
+    useradd --uid 1800 --password '*' visitor
+}
+
+# leave UID SCRIPT - starts a program as a login would leave it behind.
+leave() {
+    systemd-run -q --scope --slice "user-$1.slice" setpriv --reuid "$1" --regid "$1" --clear-groups \
+        env -C $WORK setsid -f sh -c "$2" </dev/null &>/dev/null
+}
 
 open_server() {
-    keep_service
+    prepare_server
     systemctl restart ssid
     user mkdir $WORK
     user tee $WORK/count >/dev/null <<<'while sleep 2; do echo $((n += 1)); done'
@@ -131,10 +140,11 @@ open_server() {
         "ExecStart=sh -c 'exec sh $WORK/count >>$WORK/kept'" >/etc/systemd/system/recorded.service
     systemctl enable --now recorded
     systemd-run --unit transient --uid user -p MemoryMax=80M sh -c "exec sh $WORK/count >>$WORK/transient"
-    local start=(systemd-run -q --scope --slice user-1000.slice setpriv --reuid user --regid user --clear-groups env -C "$WORK" setsid -f sh -c)
-    "${start[@]}" 'sh count | mawk -W interactive -f memory.awk >>memory' </dev/null &>/dev/null
-    # The terminal of the login echoes the numbers back to the client.
-    "${start[@]}" "sh count | ssh -tt -o HostKeyAlias=n1 127.0.0.1 'exec cat >>$WORK/login' >>client" </dev/null &>/dev/null
+    leave 1000 'sh count | mawk -W interactive -f memory.awk >>memory'
+    # The client is another user's, so each end of the connection has its own image. The terminal echoes the numbers back to it.
+    install -m 600 -o visitor /etc/ssh/keys/user /run/key
+    user ln -s /tmp/client $WORK/client
+    leave 1800 "sh count | ssh -tt -i /run/key -o HostKeyAlias=n1 user@127.0.0.1 'exec cat >>$WORK/login' >>/tmp/client"
     soon 'pgrep -xu user cat' || soon 'pgrep -xu user cat'
     all_count
     places >/home/user/answers
@@ -145,7 +155,7 @@ places() {
     for pid in $(pgrep -u user -f "^sh $WORK/count") $(pgrep -xu user cat); do
         echo "$pid $(</proc/"$pid"/cgroup) $(<"/sys/fs/cgroup$(cut -d : -f 3 "/proc/$pid/cgroup")/memory.max")"
     done
-    loginctl show-session "$(<"/proc/$(pgrep -xu user cat)/sessionid")" -P Name -P RemoteHost -P TTY
+    loginctl show-session "$(<"/proc/$(pgrep -xu user cat)/sessionid")" -P Name -P RemoteHost
 }
 
 # count_on NAME LINES
@@ -168,7 +178,7 @@ pack_server() {
     user ssictl checkpoint "$pid" -o /home/user/exported.image
     kill -- "-$pid"
     ssictl drain --self --until-boot --park >&2
-    journalctl -u ssid | grep -E 'the pause of .* has skipped [1-9][0-9] MiB'
+    journalctl -u ssid | grep -E 'has written [1-9][0-9] MiB ahead'
     systemctl stop ssid
     tar -cf /home/store.tar --sort=name -C / var/lib/ssid home/user/{answers,exported.image} \
         etc/systemd/system/{recorded.service{,.d},multi-user.target.wants/recorded.service}
@@ -177,7 +187,7 @@ pack_server() {
 
 unpack_server() {
     systemctl stop ssid
-    keep_service
+    prepare_server
     rm -rf /var/lib/ssid/*
     tar -xf /home/store.tar -C /
     # Connections wait for only an hour.
@@ -198,9 +208,10 @@ server_goes_on() {
 clean_server() {
     systemctl disable --now recorded
     systemctl stop transient ssid || true
-    soon '! pkill -KILL -u user'
+    soon '! pkill -KILL -u user,visitor'
+    userdel visitor
     sed -i '/"recorded"/d' /etc/ssid/ssid.toml
-    rm -rf /var/lib/ssid/* /etc/systemd/system/recorded.service{,.d} /home/user/{answers,exported.image} /tmp/exported $WORK
+    rm -rf /var/lib/ssid/* /etc/systemd/system/recorded.service{,.d} /home/user/{answers,exported.image} /tmp/{exported,client} $WORK
     systemctl daemon-reload
     systemctl start ssid
 }
