@@ -9,6 +9,7 @@ use crate::manifest::data;
 use crate::pod::order::Order;
 
 const VALUES: &str = include_str!("recorded/values-1");
+const ORDER_2: &str = "src/state/recorded/order-2.json";
 
 fn reply(values: &str) -> PodsReply {
     let value = |(name, text): (&str, &str)| Value {
@@ -77,6 +78,20 @@ fn format_2_opens_and_needs_no_change() {
     assert_eq!(db.pod.claims, ["data_shop"]);
     assert_eq!(order.claims["data"], "data_shop_1799082270620");
     assert!(order.data.contains_key("secret/login") && order.services.contains_key("db"));
+    let recorded: Order = decode(&std::fs::read(ORDER_2).unwrap()).unwrap();
+    assert_eq!(order, recorded);
+}
+
+#[test]
+#[ignore = "has written the recording at the commit of its release"]
+fn record_order() {
+    let mut world = World::default();
+    world
+        .update(reply(include_str!("recorded/values-2")))
+        .unwrap();
+    let (mut order, db) = (Order::default(), world.replicas().next().unwrap());
+    order.update(&world, &db, db.revision.unwrap());
+    std::fs::write(ORDER_2, records::encode(&order)).unwrap();
 }
 
 #[test]
