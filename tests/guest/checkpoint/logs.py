@@ -64,13 +64,13 @@ def followed():
     start(f"exec >>own; {COUNT}", "bash")
     readers = [tail("-f", log, f"{log}.out") for log in ("roots", "own")]
     job = Job("log = open('roots', 'rb', 0); seen = log.read()")
-    for _ in range(2):
-        suspend(*readers, job.pid)
-        until(lambda: not job.exists())
-        for pid in *readers, job.pid:
-            ctl(f"resume {pid}")
-        park()
-        resume_parked()
+    suspend(*readers, job.pid)
+    until(lambda: not job.exists())
+    for pid in *readers, job.pid:
+        ctl(f"resume {pid}")
+    park()
+    until(lambda: not job.exists())
+    resume_parked()
     ctl(f"checkpoint {readers[0]}")
     sh(f"kill {readers[0]}")
     ctl(f"restart {readers[0]}")

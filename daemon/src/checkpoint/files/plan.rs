@@ -221,7 +221,7 @@ impl<'a> Planner<'a> {
             && self
                 .view
                 .look(&file.path)
-                .is_ok_and(|(now, _)| now.ino == file.ino && now.uid != 0);
+                .is_ok_and(|(now, _)| is_same_inode(file, &now) && now.uid != 0);
         let is_fit =
             file.used() == Use::Read && !is_edited && !self.is_opened(file, |one| one.is_locked);
         self.detail
