@@ -27,6 +27,7 @@ mod page_file;
 mod pages;
 mod park;
 mod play;
+mod probation;
 mod protect;
 mod reader;
 mod record;
@@ -47,6 +48,7 @@ mod writer;
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use ssi::proto::id::NodeId;
 
@@ -70,9 +72,14 @@ use crate::migration::target::IncomingMigrations;
 use crate::module::Kmod;
 use crate::process::proc;
 use crate::this_node::ThisNode;
+use crate::transport::messages::checkpoint::Head;
 
 /// How many images one user, and all users, can have in work at a time.
 const MAX_AT_ONCE: (usize, usize) = (16, 128);
+/// How long logins wait for the disk of the store.
+const STORE_IN: Duration = Duration::from_secs(20);
+/// The time between two looks for a store that is missing.
+const STORE_AGAIN: Duration = Duration::from_secs(2);
 
 /// What images need of their machine.
 #[derive(Debug)]
@@ -101,6 +108,7 @@ pub(crate) struct Images {
     appenders: Arc<files::appenders::Appenders>,
     started_ms: u64,
     discards: expiry::Discards,
+    probation: probation::Probation,
     write_back: write_back::WriteBack,
     restores: park::temporary::Restores,
     parks: park::Parks,
@@ -140,7 +148,7 @@ impl Images {
     pub(crate) fn new(here: Machine, config: &Config) -> Arc<Self> {
         let this = Arc::new(Self {
             here,
-            store: Store::open(config.checkpoints.clone()),
+            store: Store::of_machine(config),
             units: config.units.clone(),
             boot: machine::boot_id().unwrap_or_default(),
             at_once: Quota::new(MAX_AT_ONCE.0, MAX_AT_ONCE.1),
@@ -150,6 +158,7 @@ impl Images {
             appenders: files::appenders::Appenders::new(),
             started_ms: crate::base::clock::now_ms(),
             discards: expiry::Discards::default(),
+            probation: probation::Probation::default(),
             write_back: write_back::WriteBack::default(),
             restores: park::temporary::Restores::default(),
             parks: park::Parks::default(),
@@ -165,30 +174,68 @@ impl Images {
         this
     }
 
-    /// Resumes what is parked, and looks after protected programs for as long as the machine runs.
-    pub(crate) async fn tend(self: Arc<Self>) {
-        let this = Arc::clone(&self);
+    /// Why no image can be written or read, if the store is not at its path.
+    pub(crate) async fn missing_store(&self) -> Option<String> {
+        let store = Arc::clone(&self.store);
+        let found = on_thread(move || Ok(store.must_be_there()?)).await;
+        found.err().map(|e| e.0.to_string())
+    }
+
+    /// Waits for a short time if the disk of the store is being mounted. Returns whether the store is there.
+    async fn await_store(&self) -> bool {
+        let store = Arc::clone(&self.store);
+        let found = on_thread(move || Ok(store.await_mount(STORE_IN, true))).await;
+        found.unwrap_or(false)
+    }
+
+    /// Takes the store over from the last daemon.
+    async fn take_over(self: &Arc<Self>) {
+        let this = Arc::clone(self);
         let _ = crate::this_node::blocking(move || {
             restart::unused::take_back(&this.store);
             connections::set_gate(&this.store);
             this.store.sweep();
             // The last daemon may have ended before the program, which has run on then.
             let frozen = frozen::take_marks();
-            this.outdate(|head| {
+            let has_run_on = |head: &Head| {
                 head.boot == this.boot
                     && (frozen.contains(&head.id)
                         || proc::has_memory(head.pid) && proc::comm(head.pid) == head.comm)
-            });
+            };
+            expiry::keep_overtaken(&this.store, has_run_on);
+            this.probation.take_over(&this.store);
+            this.outdate(has_run_on);
             units::leave::unmute(&this.units, &this.store);
         })
         .await;
+    }
+
+    /// Resumes what is parked, and looks after protected programs for as long as the machine runs.
+    pub(crate) async fn tend(self: Arc<Self>) {
+        let is_late = !self.store.is_there();
+        if !is_late {
+            self.take_over().await;
+        }
+        let resume = async {
+            if is_late {
+                tracing::warn!("{}", self.missing_store().await.unwrap_or_default());
+                while self.missing_store().await.is_some() {
+                    tokio::time::sleep(STORE_AGAIN).await;
+                }
+                self.parks.is_recovered.store(false, SeqCst);
+                self.take_over().await;
+                self.parks.is_recovered.store(true, SeqCst);
+                self.ids.changed.notify_one();
+            }
+            self.resume_after_boot().await;
+        };
         self.parks.is_recovered.store(true, SeqCst);
         tokio::task::spawn_blocking(hooks::resume_interrupted);
         if self.store.settings.park_at_shutdown {
             units::ordering::start(self.units.clone());
         }
         tokio::join!(
-            self.resume_after_boot(),
+            resume,
             self.tend_ids(),
             self.appenders.tend(&self.store),
             self.tend_expiry(),

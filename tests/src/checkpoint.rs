@@ -18,6 +18,7 @@ mod resumable;
 mod saved;
 mod shutdown;
 mod stopped;
+mod store;
 mod unnoticed;
 
 use anyhow::{Context, Result, ensure};
@@ -113,6 +114,7 @@ pub fn tests() -> Vec<Test> {
         .chain(shutdown::tests())
         .chain(logs::tests())
         .chain(stopped::tests())
+        .chain(store::tests())
         .chain(protect::tests())
         .chain([Test::new("recorded-parks", recorded::servers).on(Leg::Server)])
         .chain(lived_in::tests())

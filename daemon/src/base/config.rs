@@ -114,6 +114,8 @@ pub struct Checkpoints {
     pub directory: PathBuf,
     /// What the images of one user may take; half of the disk if this is missing.
     pub quota_mib: Option<u64>,
+    /// For how long a program must have run on from the image of a park, until that is deleted.
+    pub keep_resumed_s: u64,
     /// Whether each shutdown parks the programs that the machine still runs.
     pub park_at_shutdown: bool,
     /// Whether a park keeps ssh logins.
@@ -129,6 +131,7 @@ impl Default for Checkpoints {
         Self {
             directory: "images".into(),
             quota_mib: None,
+            keep_resumed_s: 24 * 3600,
             park_at_shutdown: true,
             keep_logins: true,
             keep_services: Vec::new(),

@@ -35,6 +35,8 @@ const WAITS_FOR_MS: u64 = 3_600_000;
 const MAX_OF_USER: usize = MAX_GATED / 8;
 /// How long after the start of this daemon a resume waits for the addresses and routes of its connections.
 const NETWORK_IN: Duration = Duration::from_secs(45);
+/// How long the network of a boot waits for the disk of the store.
+const STORE_IN: Duration = Duration::from_mins(1);
 /// The flag of an address in `/proc/net/if_inet6` that the kernel has made up for privacy.
 const IFA_F_TEMPORARY: u32 = 1;
 
@@ -180,9 +182,11 @@ pub(super) fn set_gate(store: &Store) {
     }
 }
 
-/// Shuts the gate early in a boot, before the network starts, and keeps the IDs of parked sessions free. It changes no file.
+/// Shuts the gate early in a boot, before the network starts, and keeps the IDs of parked sessions free. It waits for a
+/// local disk with the store, and changes no image.
 pub fn shut_gate_at_boot(config: &Config) {
-    let store = Store::open(config.checkpoints.clone());
+    let store = Store::of_machine(config);
+    store.await_mount(STORE_IN, false);
     let parked = store.heads().into_iter();
     let parked = parked.filter(|head| is_parked(&store, &head.id));
     let all = Vec::from_iter(parked.filter_map(|head| Waiting::read(&store, &head.id)));

@@ -12,6 +12,11 @@ use crate::worker::Lost;
 #[derive(Debug)]
 pub(super) struct Error(pub Failure);
 
+/// Why the directory for images is not the store.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Missing(pub String);
+
 pub(super) type Result<T> = std::result::Result<T, Error>;
 
 pub(super) fn declined(code: &str, text: impl Into<String>) -> Error {
@@ -42,7 +47,17 @@ pub(super) fn no_image(name: &str) -> Error {
 pub(super) fn full(what: &str) -> Error {
     declined(
         "store-full",
-        format!("{what}: `ssictl checkpoint rm` makes room"),
+        format!(
+            "{what}: `ssictl checkpoint rm` of a checkpoint that you no longer need makes room"
+        ),
+    )
+}
+
+/// The same where the images may be those of parked programs, which have no other copy.
+pub(super) fn full_of_others(what: &str) -> Error {
+    declined(
+        "store-full",
+        format!("{what}: other files on that disk must make room"),
     )
 }
 
@@ -78,7 +93,10 @@ impl From<io::Error> for Error {
     fn from(e: io::Error) -> Self {
         match e.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                full("the disk for images is full")
+                full_of_others("the disk for images is full")
+            }
+            _ if e.get_ref().is_some_and(|inner| inner.is::<Missing>()) => {
+                declined("store-missing", e.to_string())
             }
             io::ErrorKind::UnexpectedEof => damaged("it is truncated"),
             _ => unavailable(format!("cannot read or write the image: {e}")),

@@ -50,11 +50,13 @@ fn in_images(store: &Store, home: NodeId) -> BTreeSet<u32> {
 
 /// Blocks.
 fn own_ids(store: &Store, own: NodeId) -> Vec<u32> {
+    let is_there = store.is_there();
     let mut all = in_images(store, own);
     for bytes in store
         .names(RESERVED)
         .iter()
         .filter_map(|name| store.read(name).ok())
+        .chain((!is_there).then(|| store.remembered_ids()))
     {
         all.extend(
             bytes
@@ -65,12 +67,16 @@ fn own_ids(store: &Store, own: NodeId) -> Vec<u32> {
                 .filter(|id| own.allocates(*id)),
         );
     }
-    all.into_iter().collect()
+    let all = Vec::from_iter(all);
+    if is_there {
+        store.remember_ids(all.as_bytes());
+    }
+    all
 }
 
 /// Must be called before the module gives out the first PID of `own`.
 pub(crate) async fn reserve_at_start(config: &Config, own: NodeId) {
-    let ids = own_ids(&Store::open(config.checkpoints.clone()), own);
+    let ids = own_ids(&Store::of_machine(config), own);
     let told = async { Kmod::for_images().await?.reserve(&ids).await };
     if let Err(e) = told.await
         && !ids.is_empty()

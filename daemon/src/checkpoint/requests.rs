@@ -240,6 +240,7 @@ impl Images {
                         .take(MAX_LISTED)
                         .map(|head| Head {
                             notes: Vec::new(),
+                            expires_ms: self.expiry_of(head),
                             ..Head::clone(head)
                         }),
                 )
@@ -314,6 +315,7 @@ impl Images {
         ask: &ImageRequest,
         file: Option<UnixStream>,
     ) -> Result<(Claim, Head)> {
+        self.store.must_be_there()?;
         let holder = messages::node(ask.about.to).filter(|node| *node != self.here.own);
         let own = || {
             self.store

@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! ID/head       is replaced last, and so decides whether there is an image
+//! ID/head.new   holds the room for the next head of a program that waits, so that it resumes on a full disk
 //! ID/index-N    what the pages mean
 //! ID/pages      a new version uses only slots that the last one does not
 //! ID/connections  what a parked program has behind the gate
@@ -14,7 +15,9 @@
 //! The directory may have files of others. A file is deleted only if it has one of these names, and its folder has a valid head or
 //! the mode [`OWN_MODE`].
 
-mod room;
+pub(super) mod holes;
+mod identity;
+pub(super) mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
@@ -30,10 +33,13 @@ use self::room::Budget;
 use super::error::{Result, declined};
 use super::format::{decode_head, encode_head};
 use super::lock;
-use crate::base::config::Checkpoints as Settings;
+use crate::base::config::{Checkpoints as Settings, Config};
 use crate::transport::messages::checkpoint::Head;
 
 pub(super) const HEAD: &str = "head";
+const NEXT_HEAD: &str = "head.new";
+/// By how much a resume can lengthen a head.
+const HEAD_GROWTH_BYTES: usize = 1024;
 pub(super) const PAGES: &str = "pages";
 pub(super) const CONNECTIONS: &str = "connections";
 /// The name of that file when the connections cannot go on any more.
@@ -47,6 +53,8 @@ const OWN_MODE: u32 = 0o1700;
 
 #[derive(Debug, Default)]
 struct State {
+    /// Whether the last look has found the store at its path.
+    is_there: bool,
     heads: BTreeMap<String, Arc<Head>>,
     /// The images that are being worked on, with their users and what was added to them.
     claimed: BTreeMap<String, (u32, u64)>,
@@ -55,6 +63,9 @@ struct State {
 #[derive(Debug)]
 pub(super) struct Store {
     pub(super) settings: Settings,
+    /// The directory with what this machine knows of its store. Without it, any directory will do.
+    records: Option<PathBuf>,
+    looking: Mutex<()>,
     state: Mutex<State>,
     /// All bytes that were written and read, as a sign of progress.
     pub(super) moved_bytes: AtomicU64,
@@ -94,7 +105,7 @@ fn is_hex(text: &str, digits: usize) -> bool {
 
 /// Whether this daemon gives such a name to a file of an image.
 pub(super) fn is_part(name: &str) -> bool {
-    [HEAD, PAGES, "head.new", "new"].contains(&name)
+    [HEAD, PAGES, NEXT_HEAD, "new"].contains(&name)
         || is_hex(name, 64)
         || name
             .strip_prefix("index-")
@@ -136,17 +147,22 @@ fn make_directory(path: &Path) -> io::Result<()> {
         .try_for_each(|above| File::open(above)?.sync_all())
 }
 
-/// Replaces a file durably.
-fn replace(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let new = directory.join(format!("{name}.new"));
+/// Writes a file, into the blocks that it has already.
+fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<File> {
     let mut file = File::options()
         .write(true)
         .create(true)
-        .truncate(true)
+        .truncate(false)
         .mode(0o600)
-        .open(&new)?;
+        .open(path)?;
     file.write_all(bytes)?;
-    file.sync_all()?;
+    file.set_len(bytes.len() as u64).map(|()| file)
+}
+
+/// Replaces a file durably.
+fn replace(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let new = directory.join(format!("{name}.new"));
+    overwrite(&new, bytes)?.sync_all()?;
     fs::rename(new, directory.join(name))?;
     File::open(directory)?.sync_all()
 }
@@ -165,9 +181,33 @@ pub(super) fn sha256(
 }
 
 impl Store {
-    /// Reads the heads. An image whose head is not understood is listed for administrators, and left alone.
+    /// The store of this machine. It has no images until it is there.
+    pub(super) fn of_machine(config: &Config) -> Arc<Self> {
+        // Unlike the rest of the state, this directory outlasts a join and a leave.
+        let records = config.state.join("history");
+        Self::with_records(config.checkpoints.clone(), Some(records))
+    }
+
+    #[cfg(any(test, feature = "fuzzing"))]
     pub(super) fn open(settings: Settings) -> Arc<Self> {
-        let mut state = State::default();
+        Self::with_records(settings, None)
+    }
+
+    fn with_records(settings: Settings, records: Option<PathBuf>) -> Arc<Self> {
+        let this = Arc::new(Self {
+            settings,
+            records,
+            looking: Mutex::default(),
+            state: Mutex::default(),
+            moved_bytes: AtomicU64::default(),
+        });
+        drop(this.must_be_there());
+        this
+    }
+
+    /// An image whose head is not understood is listed for administrators, and left alone.
+    fn read_heads(&self) -> BTreeMap<String, Arc<Head>> {
+        let (settings, mut heads) = (&self.settings, BTreeMap::new());
         for id in names_in(&settings.directory)
             .into_iter()
             .filter(|name| is_id(name))
@@ -189,16 +229,10 @@ impl Store {
                         trouble: e.0.to_string(),
                         ..Head::default()
                     });
-                state
-                    .heads
-                    .insert(id.clone(), Arc::new(Head { id, ..head }));
+                heads.insert(id.clone(), Arc::new(Head { id, ..head }));
             }
         }
-        Arc::new(Self {
-            settings,
-            state: Mutex::new(state),
-            moved_bytes: AtomicU64::default(),
-        })
+        heads
     }
 
     /// Deletes what an interrupted run has left.
@@ -210,7 +244,7 @@ impl Store {
 
     pub(super) fn names(&self, prefix: &str) -> Vec<String> {
         let mut all = names_in(&self.settings.directory);
-        all.retain(|name| name.starts_with(prefix) && is_name(name));
+        all.retain(|name| self.is_there() && name.starts_with(prefix) && is_name(name));
         all
     }
 
@@ -222,12 +256,18 @@ impl Store {
         lock(&self.state).heads.get(id).cloned()
     }
 
+    pub(super) fn is_claimed(&self, id: &str) -> bool {
+        lock(&self.state).claimed.contains_key(id)
+    }
+
     /// A small file beside the images.
     pub(super) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        self.must_have_appeared()?;
         fs::read(self.settings.directory.join(name))
     }
 
     pub(super) fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.look(true)?;
         make_directory(&self.settings.directory)?;
         replace(&self.settings.directory, name, bytes)
     }
@@ -257,6 +297,7 @@ impl Claim {
     }
 
     pub(super) fn make_directory(&self) -> Result<()> {
+        self.store.look(true)?;
         if self.path("").exists() {
             return Ok(());
         }
@@ -332,8 +373,14 @@ impl Claim {
         let sizes = files_of(&head)
             .into_iter()
             .filter_map(|name| Some(self.path(&name).metadata().ok()?.len()));
-        (head.bytes, head.id) = (sizes.sum(), self.id.clone());
-        replace(&self.path(""), HEAD, &encode_head(&head))?;
+        let bytes = sizes.sum::<u64>().saturating_sub(head.hole_bytes);
+        (head.bytes, head.id) = (bytes, self.id.clone());
+        let encoded = encode_head(&head);
+        replace(&self.path(""), HEAD, &encoded)?;
+        if head.is_once() {
+            let room = vec![0xff; encoded.len() + HEAD_GROWTH_BYTES];
+            let _ = overwrite(&self.path(NEXT_HEAD), &room);
+        }
         let head = Arc::new(head);
         lock(&self.store.state)
             .heads
@@ -348,6 +395,7 @@ impl Claim {
     }
 
     pub(super) fn remove(&self) -> Result<()> {
+        self.store.must_be_there()?;
         if is_filling(&self.id) {
             let text = "its program still reads its memory from this image: try again";
             return Err(declined("image-busy", text));
@@ -371,7 +419,9 @@ impl Drop for Claim {
         // The disk counts: a new head may be there although its sync has failed.
         let needed = match fs::read(self.path(HEAD)) {
             Ok(bytes) => decode_head(&bytes).ok().map(|head| {
-                let kept = [CONNECTIONS, LOST_CONNECTIONS, UNITS].map(str::to_owned);
+                let kept = [CONNECTIONS, LOST_CONNECTIONS, UNITS].into_iter();
+                let kept = kept.chain(head.is_once().then_some(NEXT_HEAD));
+                let kept = kept.map(str::to_owned);
                 files_of(&head).into_iter().chain(kept).collect()
             }),
             Err(e) => (e.kind() == io::ErrorKind::NotFound && is_own).then(BTreeSet::new),

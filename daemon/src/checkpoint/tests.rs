@@ -11,11 +11,12 @@ use super::error::{Result, unavailable};
 use super::format::Part;
 use super::pages::Batch;
 use super::reader::Reader;
+use super::store::room::Need;
 use super::store::{PAGES, Store, files_of};
 use super::writer::Writer;
 use super::{archive, fetch};
 use crate::base::config::Checkpoints;
-use crate::transport::messages::checkpoint::Head;
+use crate::transport::messages::checkpoint::{Head, Purpose};
 
 const ID: &str = "7-00000000";
 
@@ -272,4 +273,49 @@ fn an_image_makes_room_only_while_its_program_runs() {
         assert_eq!(next.must_fit(3 << 20).is_ok(), fits);
         assert_eq!(store.head(ID).is_some(), stays);
     }
+}
+
+#[test]
+fn a_park_takes_the_room_of_resumed_images_and_last_that_of_ended_programs() {
+    const ENDED: u32 = u32::MAX;
+    let (_directory, store) = new_store(9);
+    let (uid, runs) = (nix::unistd::getuid().as_raw(), std::process::id());
+    let add = |id, pid, purpose: Purpose, was_parked, expires_ms, files: &str| {
+        let claim = store.claim(id, uid, false).unwrap();
+        let mut head = Head {
+            pid,
+            uid,
+            purpose: purpose.into(),
+            was_parked,
+            expires_ms,
+            files: files.to_owned(),
+            ..Head::default()
+        };
+        Writer::new(&claim).unwrap().finish(&mut head).unwrap();
+        claim.publish(head).unwrap();
+    };
+    add("0-00000001", 0, Purpose::Files, false, 0, "");
+    add("0-00000002", 0, Purpose::Files, false, 0, "");
+    add(
+        "1-00000000",
+        ENDED,
+        Purpose::Checkpoint,
+        true,
+        1,
+        "0-00000001",
+    );
+    add(
+        "2-00000000",
+        runs,
+        Purpose::Checkpoint,
+        true,
+        1,
+        "0-00000002",
+    );
+    add("3-00000000", ENDED, Purpose::Parked, false, 0, "0-00000002");
+    add("4-00000000", ENDED, Purpose::Checkpoint, true, 0, "");
+    add("5-00000000", ENDED, Purpose::Checkpoint, false, 1, "");
+    let order = store.superseded(Need::Programs, |_| true);
+    let order = Vec::from_iter(order.iter().map(|head| &head.id));
+    assert_eq!(order, ["2-00000000", "1-00000000", "0-00000001"]);
 }

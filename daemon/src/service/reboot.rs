@@ -43,8 +43,18 @@ impl Caller {
         let (images, user) = (self.lifecycle.images().await?, self.user);
         let only_news = p.news == Some(true);
         let checks = !only_news && self.lifecycle.config().owns_machine;
+        let missing = if checks {
+            images.missing_store().await
+        } else {
+            None
+        };
         blocking(move || LastBootReply {
-            problems: checks.then(|| images.shutdown_problems()),
+            problems: checks.then(|| {
+                missing
+                    .into_iter()
+                    .chain(images.shutdown_problems())
+                    .collect()
+            }),
             kernel: (!only_news).then(next_kernel::facts),
             ..images.last_boot(user, only_news)
         })

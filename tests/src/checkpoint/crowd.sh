@@ -100,11 +100,15 @@ leave_room() {
     fallocate -l $(($(stat -f -c '%f * %S' /var/lib/ssid) - ($1 << 20))) /var/lib/ssid/filler
 }
 
+# Makes the directory that is there now the store.
+forget_store() { rm -f /var/lib/ssid/history/store.json; }
+
 # One user stores as many checkpoints as he can.
 hoarder() {
     local pid
     mkdir -p $STORE
     mount -t tmpfs -o size=100m,mode=700 small $STORE
+    forget_store
     fallocate -l 44M $STORE/other.data
     hold 2001 14
     pid=$(hold 2002 5)
@@ -118,12 +122,14 @@ hoarder() {
     ssictl resume --parked
     end_all
     umount $STORE
+    forget_store
 }
 
 # The dry run counts a deleted file, which is larger than the disk for images.
 scratch() {
     mkdir -p $STORE
     mount -t tmpfs -o size=40m,mode=700 small $STORE
+    forget_store
     start 2001 "exec 3<>$NOTES/data; rm $NOTES/data; head -c 48M /dev/urandom >&3; echo full >$NOTES/held; exec sleep infinity"
     soon grep -s . $NOTES/held
     ssictl drain --park --dry-run | tee /dev/stderr | grep 'stays: .* left for images'
@@ -139,6 +145,7 @@ scratch() {
     ssictl resume --parked
     end_all
     umount $STORE
+    forget_store
 }
 
 # The disk is full for users, and not for root. The program of the first user would fit only without the others.

@@ -117,7 +117,7 @@ ended_meanwhile() {
 
 # The disk has room for two programs, but not beside the outdated pages of the first. The second starts while those are written.
 room_for_latecomer() {
-    fallocate -l $(($(stat -fc '%f * %S' $IMAGES/..) - (210 << 20))) /var/lib/ssid/filler
+    fallocate -l $(($(stat -fc '%a * %S' $IMAGES/..) - (210 << 20))) /var/lib/ssid/filler
     trap 'rm /var/lib/ssid/filler' EXIT
     sweep one 64 small
     limit_disk "max wbps=$((4 << 20))"

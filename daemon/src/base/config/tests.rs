@@ -84,6 +84,7 @@ fn released_settings_remain() {
     for later in [
         "guests.sudo_groups",
         "checkpoints.keep_logins",
+        "checkpoints.keep_resumed_s",
         "checkpoints.keep_services",
         "checkpoints.spawners",
     ] {
@@ -120,6 +121,7 @@ fn released_settings_remain() {
         "checkpoints.quota_mib = 0",
         "checkpoints.park_at_shutdown = false",
         "checkpoints.keep_logins = false",
+        "checkpoints.keep_resumed_s = 0",
         "checkpoints.keep_services = [\"postgresql\"]",
         "checkpoints.spawners = []",
         "ports.nodes = 65535",

@@ -193,7 +193,7 @@ impl Images {
     /// What the disk would have left if a park wrote all of these programs, as it does if all their pages change again. Blocks.
     fn spare_room(&self, programs: &[Program]) -> Option<u64> {
         let needed: u64 = programs.iter().map(|one| Size::of(one.pid).own_bytes).sum();
-        let room = self.store.room_for_parking();
+        let room = self.store.room_before_reserve();
         room.checked_sub(needed + shared_memory_in_use())
     }
 

@@ -188,6 +188,10 @@ impl Images {
                 park.room >> 20
             );
             send_all(&park.to, [warns(text)]).await;
+        } else if is_dry && caller.is_admin {
+            let store = Arc::clone(&self.store);
+            let warning = blocking(move || store.warning_about(bytes)).await?;
+            send_all(&park.to, warning.map(warns)).await;
         }
         if is_dry && park.roster.terms.is_for_reboot {
             send_all(&park.to, blocking(swap_at_risk).await?.map(warns)).await;

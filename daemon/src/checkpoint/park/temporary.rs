@@ -193,15 +193,7 @@ impl Images {
 
     /// Deletes such an image, unless a program needs it, or it has files that could not be restored.
     pub(in crate::checkpoint) fn drop_files(&self, id: &str) {
-        if let Some(files) = self.store.head(id).filter(|files| files.trouble.is_empty())
-            && self.store.heads().iter().all(|head| head.files != id)
-        {
-            drop(
-                self.store
-                    .claim(id, files.uid, false)
-                    .and_then(|claim| claim.remove()),
-            );
-        }
+        self.store.drop_files(id);
     }
 
     /// Restores the files that were parked with a program. Returns notes. Fails if another user has one of their names.
@@ -260,6 +252,9 @@ impl Images {
     /// Restores the temporary files of all parked programs after a boot, before other users can take their names. The first call
     /// begins that, and each waits for it, but no longer than [`NAMES_IN`].
     pub(crate) async fn restore_names(self: &Arc<Self>) {
+        if !self.await_store().await {
+            return;
+        }
         let once = || async {
             self.delay_logins();
             let work = tokio::spawn(urgent(Arc::clone(self).restore_for_all()));

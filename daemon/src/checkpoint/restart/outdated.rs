@@ -8,7 +8,7 @@ use super::mark_outdated;
 use crate::base::config::Config;
 use crate::checkpoint::connections::open_gate;
 use crate::checkpoint::store::Store;
-use crate::checkpoint::{Images, frozen};
+use crate::checkpoint::{Images, expiry, frozen};
 use crate::process::proc;
 use crate::transport::messages::checkpoint::Head;
 
@@ -25,9 +25,12 @@ fn outdate(store: &Arc<Store>, is_meant: impl Fn(&Head) -> bool) {
 /// Notes on the disk which programs run on because the daemon has ended in their park. The next one may start only after a boot.
 pub fn outdate_after_end(config: &Config) {
     if frozen::has_marks() {
-        outdate(&Store::open(config.checkpoints.clone()), |head| {
+        let store = Store::of_machine(config);
+        let has_run_on = |head: &Head| {
             frozen::is_marked(&head.id) && head.ids.iter().any(|pid| proc::has_memory(*pid))
-        });
+        };
+        expiry::keep_overtaken(&store, has_run_on);
+        outdate(&store, has_run_on);
     }
 }
 

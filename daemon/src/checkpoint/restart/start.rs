@@ -120,7 +120,13 @@ impl Images {
         let early = Watched::open(head.pid).ok();
         let unused = is_once.then(|| Unused::note(head));
         if is_once {
-            image.claim.amend(mark_used)?;
+            image.claim.amend(|head| {
+                head.was_parked = is_parked;
+                mark_used(head);
+            })?;
+        }
+        if is_parked {
+            self.probation.begin(&image.claim.id, &image.records);
         }
         self.guard_logins(units.sessions());
         drop(unused);

@@ -88,6 +88,12 @@ pub struct Head {
     /// The logs to which others may have appended. Each is XXH3 of its path, inode number and time of birth.
     #[prost(fixed64, repeated, tag = "25")]
     pub shared_logs: Vec<u64>,
+    /// Whether a park has written it, and its purpose has changed since.
+    #[prost(bool, tag = "40")]
+    pub was_parked: bool,
+    /// The size of the holes in its file of pages.
+    #[prost(uint64, tag = "41")]
+    pub hole_bytes: u64,
 }
 
 /// Why an image was made.

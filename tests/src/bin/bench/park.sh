@@ -20,6 +20,7 @@ limit_disk() {
     printf '[Service]\nIOReadBandwidthMax=/dev/vdb %s\nIOWriteBandwidthMax=/dev/vdb %s\n' $DISK $DISK >/etc/systemd/system/ssid.service.d/disk.conf
     systemctl daemon-reload
     mount $IMAGES
+    rm -f /var/lib/ssid/history/store.json
     systemctl start ssid
     cp /tests/static/sweep /usr/local/bin
 }
