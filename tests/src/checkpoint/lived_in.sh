@@ -117,7 +117,7 @@ set_up() {
     service web User=u$WEB Group=www-data WorkingDirectory=$DATA "ExecStart=sh $NOTES/job $WEB" '[Unit]' After=ssid.service
     systemctl daemon-reload
     for disk in store data; do losetup --find /srv/$disk.ext4; done
-    systemctl start /var/lib /srv/store $DATA /swap busy
+    systemctl start /var/lib /srv/store $DATA swap.swap busy
     chmod 1777 $DATA
     systemctl start ssid
     systemctl start --no-block rc-local
