@@ -55,8 +55,7 @@ filling_disk() {
     park
     has_image old
     leave 1 %a
-    for _ in {1..40}; do has_no_image old || sleep 1; done
-    has_no_image old
+    soon has_no_image old
     ssictl resume "$(pid new)"
     is_right new
 }
@@ -94,8 +93,7 @@ outdated_pages() {
     end_park one
     if takes_less_than 56; then false; fi
     ssictl resume --parked
-    for _ in {1..60}; do takes_less_than 44 || sleep 1; done
-    takes_less_than 44
+    soon takes_less_than 44
     kill -KILL "$(pid one)"
     soon is_gone one
     soon ssictl restart "$(pid one)"
@@ -110,10 +108,9 @@ secrets() {
     for name in plain locked undumpable; do soon says $name 1; done
     park
     ssictl resume --parked
-    for _ in {1..30}; do goes_within plain 86400 && goes_within locked 600 && goes_within undumpable 600 || sleep 1; done
-    goes_within locked 600
-    goes_within undumpable 600
-    goes_within plain 86400
+    soon goes_within locked 600
+    soon goes_within undumpable 600
+    soon goes_within plain 86400
     if goes_within plain 86000; then false; fi
 }
 
