@@ -61,7 +61,7 @@ nothing_repeats() {
     soon none_is_parked
     sleep 3
     test "$(pgrep -cf 'done counter$')" = 0
-    ssictl checkpoint ls | grep 'has run on since'
+    ssictl checkpoint ls | grep 'has run since'
 }
 
 is_well() { ssictl status | grep -q 'all is well'; }
