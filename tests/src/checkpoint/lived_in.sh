@@ -129,7 +129,8 @@ start() {
         env -C $DATA LANG=C.UTF-8 setsid -f "${@:2}" </dev/null &>/dev/null
 }
 
-processes() { ps -U "$(seq -s , 4001 4020)" -o uid=,gid=,pid=,args= --sort pid; }
+# Their users also get service managers, which come and go.
+processes() { ps -U "$(seq -s , 4001 4020)" -o uid=,gid=,pid=,args= --sort pid | grep -E "$NOTES|busy.log"; }
 have_counted_to() { for uid in "${ASKED[@]}"; do [ "$(<"$DATA/$uid.log")" = "$(seq 0 "$1")" ] || { echo "$uid has not" && return 1; }; done; }
 
 start_jobs() {
