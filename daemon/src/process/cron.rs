@@ -30,6 +30,12 @@ fn delay_of(units: &Path, pid: u32) -> Option<Duration> {
     Some(began.saturating_sub(first))
 }
 
+/// The user for whom PAM has begun the login or the job of cron from which a process comes.
+pub fn login_uid(pid: u32) -> Option<u32> {
+    let text = fs::read_to_string(proc::directory(pid).join("loginuid")).ok()?;
+    text.parse().ok().filter(|uid| *uid != u32::MAX)
+}
+
 /// The commands of a crontab, each with whether it is one of `@reboot`. In a crontab of the system, they follow the name of the `user`.
 fn commands<'t>(table: &'t str, user: Option<&str>) -> Vec<(bool, &'t str)> {
     let word = |line: &'t str| line.trim_start().split_once(char::is_whitespace);
@@ -70,6 +76,8 @@ pub fn starts_at_boot(units: &Path, pid: u32, uid: u32) -> bool {
         let within = wrapper.map_or(LEFT_BEHIND_IN, |_| FIRST_JOBS_IN);
         delay_of(units, wrapper.unwrap_or(pid)).is_some_and(|delay| delay > within)
     };
+    // A line of root may have changed the user.
+    let uid = login_uid(pid).unwrap_or(uid);
     let names = accounts::names(Kind::User, &[uid]).unwrap_or_default();
     let Some(name) = names.get(&uid) else {
         return !is_late();

@@ -6,10 +6,10 @@
 set -E
 NOTES=/var/tmp/owners
 install -d -m 1777 $NOTES
-UNITS=(game script supervisor wiki)
+UNITS=(game script supervisor wiki desktop)
 # Those that a park keeps, those that the boot starts anew, and those that end.
 KEPT=(7101 7107 7108 7113 7114)
-ANEW=(7102 7103 7104 7105 7106)
+ANEW=(7102 7103 7104 7105 7106 7115)
 ENDED=(7111 7112)
 
 soon() {
@@ -61,6 +61,7 @@ start_all() {
     unit script Type=oneshot RemainAfterExit=yes User=olga 'ExecStart=setsid -f sleep 7102'
     unit supervisor "ExecStart=sh -c 'setsid $as_olga sleep 7105 & wait'"
     unit wiki User=olga Slice=apps.slice 'ExecStart=sleep 7106'
+    unit desktop User=olga PAMName=login 'ExecStart=sleep 7115'
     unit by-hand User=www-data 'ExecStart=sleep 7112'
     printf '%s\n' '#!/bin/sh' 'runuser -u olga -- screen -dmS one sleep 7103' "su - olga -c 'screen -dmS two sleep 7104'" |
         install /dev/stdin /etc/rc.local
@@ -71,6 +72,7 @@ start_all() {
     olga systemctl -q --user enable --now desk
     olga crontab - <<<"@reboot tmux -L boot new -d 'exec sleep 7109'
 * * * * * rm $NOTES/due 2>&- && setsid -f sleep 7110 </dev/null >/dev/null 2>&1"
+    echo '@reboot root runuser -u olga -- screen -dmS three sleep 7116' >/etc/cron.d/owners
     systemd-run -q --uid olga --slice user-2101.slice --unit in-slice sleep 7107
     systemd-run -q --unit backup sleep 7111
     systemd-run -q --scope --slice user-0.slice tmux -L root new -d 'exec sleep 7113'
@@ -90,14 +92,14 @@ names_losses() {
 foresee() {
     ask ssictl reboot --dry-run
     names_losses 'would end'
-    expect says '^in all: 5 programs to keep, and 9 not'
+    expect says '^in all: 5 programs to keep, and 10 not'
 }
 
 each_runs_once() {
     resumed
-    for n in "${ANEW[@]}" 7109; do soon pids "$n"; done
+    for n in "${ANEW[@]}" 7109 7116; do soon pids "$n"; done
     for n in "${KEPT[@]}"; do expect is_same "$n"; done
-    for n in "${ANEW[@]}" 7109; do expect runs_once "$n"; done
+    for n in "${ANEW[@]}" 7109 7116; do expect runs_once "$n"; done
     expect systemctl is-active game
     expect systemctl is-active lines
     expect olga systemctl --user is-active desk
@@ -113,7 +115,7 @@ check_first() {
 
 start_by_cron() {
     olga touch $NOTES/due
-    note "${ANEW[@]}" 7109 7110
+    note "${ANEW[@]}" 7109 7116 7110
     ask ssictl reboot --dry-run
     expect names 'would end' 7109
     expect spares 7110
@@ -123,7 +125,7 @@ check_second() {
     each_runs_once
     expect is_same 7110
     ask ssictl reboot status
-    for n in "${ANEW[@]}" 7109; do expect names ended "$n"; done
+    for n in "${ANEW[@]}" 7109 7116; do expect names ended "$n"; done
     # A user does not start the cron that an administrator has stopped.
     systemctl stop cron
     pkill -KILL -fx 'sleep 7110' || true
@@ -142,7 +144,7 @@ end_all() {
     systemctl -q disable --now "${UNITS[@]}"
     systemctl stop rc-local
     for name in "${UNITS[@]}" by-hand; do rm "/etc/systemd/system/$name.service"; done
-    rm /etc/rc.local
+    rm /etc/rc.local /etc/cron.d/owners
     loginctl disable-linger olga
     pkill -fx 'sleep 71[01].' || true
     systemctl stop user-2101.slice

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Finds the programs that a script of the boot has started through `su`. That takes them out of the unit of the script, into a session
-//! of logind. Only the time of the session still tells where they come from. Blocks.
+//! Finds the programs that the boot has started through `su`, or by a unit with `PAMName=`. That takes them out of their unit, into a
+//! session of logind. Only the time of the session still tells where they come from. Blocks.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -22,14 +22,19 @@ const ENDLESS_US: u64 = 300_000_000;
 /// The scripts that the boot runs. systemd is asked only when a program may come from one.
 pub(super) struct Scripts<'a> {
     units: &'a Path,
-    times: OnceCell<Vec<Range<u64>>>,
+    services: OnceCell<Vec<Properties>>,
 }
 
-/// When a session without a terminal was opened by one of the [`SWITCHES`]. `session` is its file of logind.
-fn switched_at(session: &str) -> Option<u64> {
-    let get = |name: &str| session.lines().find_map(|line| line.strip_prefix(name));
-    let is_switch = SWITCHES.contains(&get("SERVICE=")?) && get("TTY=").is_none();
-    get("MONOTONIC=").filter(|_| is_switch)?.parse().ok()
+/// A setting in the file of a session.
+fn setting<'s>(session: &'s str, name: &str) -> Option<&'s str> {
+    let mut all = session.lines().filter_map(|line| line.split_once('='));
+    all.find(|one| one.0 == name).map(|one| one.1)
+}
+
+/// Whether one of the [`SWITCHES`] has opened a session, without a terminal.
+fn is_switch(session: &str) -> bool {
+    setting(session, "SERVICE").is_some_and(|service| SWITCHES.contains(&service))
+        && setting(session, "TTY").is_none()
 }
 
 /// When a service was starting.
@@ -43,8 +48,8 @@ fn time_of_start(shown: &Properties) -> Option<Range<u64>> {
 impl<'a> Scripts<'a> {
     /// `units` has the units of systemd.
     pub(super) fn new(units: &'a Path) -> Self {
-        let times = OnceCell::new();
-        Self { units, times }
+        let services = OnceCell::new();
+        Self { units, services }
     }
 
     /// Whether one of them has started the process `pid` in a session.
@@ -53,32 +58,38 @@ impl<'a> Scripts<'a> {
             return false;
         };
         let session = fs::read_to_string(format!("/run/systemd/sessions/{id}"));
-        let Some(at) = switched_at(&session.unwrap_or_default()) else {
+        let session = session.unwrap_or_default();
+        let get = |name| setting(&session, name);
+        let at = get("MONOTONIC").and_then(|at| at.parse().ok());
+        let Some(at) = at.filter(|_| get("SERVICE") != Some("sshd")) else {
             return false;
         };
-        // A session in a job of cron has the number that the kernel's audit has given to the job.
-        if id.parse::<u32>().is_ok() {
-            let time = self.show("cron.service").as_ref().and_then(time_of_start);
-            return time.is_some_and(|time| time.contains(&at));
-        }
-        let times = self.times.get_or_init(|| self.ask());
-        times.iter().any(|time| time.contains(&at))
+        let may_have_opened = |shown: &&Properties| match shown.get("Id") {
+            _ if get("SERVICE") == Some(shown.get("PAMName")) => {
+                [get("UID"), get("USER")].contains(&Some(shown.get("User")))
+            }
+            _ if !is_switch(&session) => false,
+            // A session in a job of cron has the number that the kernel's audit has given to the job.
+            unit if id.parse::<u32>().is_ok() => unit == "cron.service",
+            unit => unit == "rc-local.service" || !shown.is_packaged(),
+        };
+        let services = self.services.get_or_init(|| self.ask()).iter();
+        let mut times = services.filter(may_have_opened).filter_map(time_of_start);
+        times.any(|time| time.contains(&at))
     }
 
     fn show(&self, unit: &str) -> Option<Properties> {
         Properties::of(self.units, None, unit).ok()
     }
 
-    /// The times of `rc.local`, of the scripts in `/etc/init.d`, and of the units that an administrator has written.
-    fn ask(&self) -> Vec<Range<u64>> {
+    /// The services that the boot starts.
+    fn ask(&self) -> Vec<Properties> {
         let targets = ["multi-user.target", "graphical.target"].map(|unit| self.show(unit));
         let wanted = targets.iter().flatten().flat_map(|one| one.items("Wants"));
         let is_own = |unit: &str| unit.starts_with("ssid") || unit.starts_with("unum-");
         wanted
             .filter(|unit| unit.ends_with(".service") && !is_own(unit))
             .filter_map(|unit| self.show(unit))
-            .filter(|shown| !shown.is_packaged() || shown.get("Id") == "rc-local.service")
-            .filter_map(|shown| time_of_start(&shown))
             .collect()
     }
 }
@@ -89,8 +100,7 @@ mod tests {
 
     #[test]
     fn a_login_is_no_session_of_a_script() {
-        assert_eq!(switched_at("SERVICE=su-l\nMONOTONIC=7\n"), Some(7));
-        assert_eq!(switched_at("SERVICE=sshd\nMONOTONIC=7\n"), None);
-        assert_eq!(switched_at("TTY=pts/1\nSERVICE=su\nMONOTONIC=7\n"), None);
+        assert!(is_switch("SERVICE=su-l\n"));
+        assert!(!is_switch("SERVICE=sshd\n") && !is_switch("TTY=pts/1\nSERVICE=su\n"));
     }
 }

@@ -3,7 +3,6 @@
 //! Asks systemd about the services that have programs, and decides what a park does with each. Blocks.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 
 use crate::base::config::Checkpoints as Settings;
@@ -14,7 +13,7 @@ use crate::process::programs::Program;
 use crate::process::service::Service;
 use crate::process::stat::Stat;
 use crate::process::unit_file::{Properties, UnitFile};
-use crate::process::{clocks, job, proc};
+use crate::process::{clocks, cron, job, proc};
 
 /// The most services of one user that return into their units.
 const MAX_OF_USER: usize = 64;
@@ -63,8 +62,7 @@ pub(super) fn is_hosted(program: &Program, main: u32) -> bool {
 
 /// Whether a process in a service comes from a login, or from an earlier resume. No start of the service makes it again.
 pub(super) fn is_visitor(pid: u32) -> bool {
-    let login = fs::read_to_string(proc::directory(pid).join("loginuid")).unwrap_or_default();
-    clocks::are_own(pid) || login.parse().is_ok_and(|uid: u32| uid != u32::MAX)
+    clocks::are_own(pid) || cron::login_uid(pid).is_some()
 }
 
 /// Whether the boot starts a service that starts by itself, or only a socket, a path or a later time does.
