@@ -62,6 +62,7 @@ nothing_repeats() {
     sleep 3
     test "$(pgrep -cf 'done counter$')" = 0
     ssictl checkpoint ls | grep 'has run since'
+    ssictl checkpoint ls | grep '^note: [1-9].*it is kept until'
 }
 
 is_well() { ssictl status | grep -q 'all is well'; }

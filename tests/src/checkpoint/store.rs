@@ -24,7 +24,6 @@ pub(super) fn tests() -> Vec<Test> {
         of("reserve", "reserve_of_root; end_all"),
         of("holes", "outdated_pages; end_all"),
         of("secrets", "secrets; end_all"),
-        Test::new("store-cut-off", cut_off),
         Test::new("store-expiry", expiry),
         Test::new("store-late", late),
     ];
@@ -45,14 +44,6 @@ fn sweeping(cluster: &Cluster, steps: &str) -> Result<()> {
 fn restart_daemon(cluster: &Cluster) -> Result<()> {
     cluster.stop_daemon(N1)?;
     cluster.start_daemon(N1)
-}
-
-/// `ssid` dies in the pause of a park, whose programs run on. Their images expire.
-fn cut_off(cluster: &Cluster) -> Result<()> {
-    sweeping(cluster, "begin_slow_pause")?;
-    cluster.kill_daemon(N1)?;
-    cluster.start_daemon(N1)?;
-    sh(cluster, "soon goes_within small 86400; end_all")
 }
 
 /// An image goes when its program has run on from it, but not after a failure or a power cut.

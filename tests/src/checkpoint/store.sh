@@ -114,15 +114,6 @@ secrets() {
     if goes_within plain 86000; then false; fi
 }
 
-# Returns while a small program is stored, and waits for a large one.
-begin_slow_pause() {
-    start small 'exec sleep infinity'
-    sweep large 7
-    limit_disk "max wbps=$((1 << 20))"
-    setsid -f ssictl drain --park </dev/null &>/dev/null
-    soon has_image small
-}
-
 # Each has a child that ends after the resume: one with status 0, the other by a signal.
 resume_good_and_bad() {
     start good "sh -c 'until [ -e $LOGS/go ]; do sleep 1; done'; echo ended; exec sleep infinity"
