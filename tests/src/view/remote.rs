@@ -87,7 +87,10 @@ print grep /^(Sig(Pnd|Blk|Ign)|ShdPnd)/, <$status>;
 "#;
     const STEPS: &str = r#"export SHELL=/home/user/like-exec
         start() { user perl -MPOSIX -e "$state; exec @ARGV" -- "$@" </dev/null 7</dev/null; }
-        same() { diff <(start $SHELL) <(start ssictl "$@") >&2 || { echo "$state: $*" >&2; return 1; }; }
+        same() {
+            plain=$(start $SHELL) launched=$(start ssictl "$@")
+            [[ $plain = child:* && $launched = "$plain" ]] || { echo "$state: $*: $launched, and not $plain" >&2; return 1; }
+        }
         for state in 1 '$SIG{PIPE} = "IGNORE"; sigprocmask(SIG_BLOCK, POSIX::SigSet->new(SIGCHLD, SIGUSR1))' 'POSIX::close(0)'; do
             same run --on n2 -- $SHELL
             same cpu n2
