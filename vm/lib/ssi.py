@@ -53,7 +53,7 @@ UNITS = ["ssid.service", "ssid-detach.service", "ssid-gate.service", "ssid-resum
 """The files for systemd in that directory."""
 
 ORDER = """set -e; cd /etc/systemd/system
-for unit in scope mount user@.service run-.service jupyter-.service; do
+for unit in scope mount timer user@.service run-.service jupyter-.service; do
     install -D -m 644 -t $unit.d ssid-drain.conf
 done
 rm ssid-drain.conf"""

@@ -49,11 +49,12 @@ pub(crate) fn arm_parker(units: &Path) {
     }
 }
 
-/// Gives the drop-in to a unit that needs it, and returns whether it has. systemd removes it with the unit. Blocks.
-fn order(unit: &Path) -> io::Result<bool> {
+/// Gives the drop-in to a unit that needs it, and returns whether that calls for a reload. One of root does so only `with_roots`.
+/// systemd removes the drop-in with the unit. Blocks.
+fn order(unit: &Path, with_roots: bool) -> io::Result<bool> {
     let name = unit.file_name().unwrap_or_default().to_string_lossy();
     let begins = |all: &[&str]| all.iter().any(|prefix| name.starts_with(prefix));
-    let needs_it = name.ends_with(".timer") || name.ends_with(".service") && !begins(&ORDERED);
+    let needs_it = name.ends_with(".service") && !begins(&ORDERED);
     let directory = unit.with_added_extension("d");
     if !needs_it || begins(&OWN) || directory.join(DROP_IN.0).exists() {
         return Ok(false);
@@ -66,7 +67,14 @@ fn order(unit: &Path) -> io::Result<bool> {
     fs::create_dir_all(&directory)?;
     let written = fs::write(directory.join(DROP_IN.0), DROP_IN.1);
     written.inspect_err(|_| drop(fs::remove_file(directory.join(DROP_IN.0))))?;
-    Ok(true)
+    let mut users = text.lines().filter_map(|line| line.strip_prefix("User="));
+    Ok(with_roots || users.any(|user| !["root", "0"].contains(&user)))
+}
+
+/// Whether a unit is a timer whose countdown begins anew with each reload.
+fn counts_down(unit: &Path) -> bool {
+    unit.extension().is_some_and(|kind| kind == "timer")
+        && fs::read_to_string(unit).is_ok_and(|text| text.contains("\nOnActiveSec="))
 }
 
 /// Orders the transient units that there are, and returns what tells of the next one. One that fails does not hold up the others.
@@ -77,8 +85,11 @@ fn order_all(units: &Path) -> io::Result<File> {
         inotify::add_watch(&watch, TRANSIENT, WatchFlags::CLOSE_WRITE).map(|_| File::from(watch))
     });
     let (mut has_changed, mut watch) = (false, watch.map_err(io::Error::from));
-    for unit in fs::read_dir(TRANSIENT)?.flatten().map(|entry| entry.path()) {
-        match order(&unit) {
+    let all = Vec::from_iter(fs::read_dir(TRANSIENT)?.flatten().map(|entry| entry.path()));
+    // No service of root is parked. Its order only lets the park name it, which is not worth a late timer.
+    let with_roots = !all.iter().any(|unit| counts_down(unit));
+    for unit in all {
+        match order(&unit, with_roots) {
             Ok(is_new) => has_changed |= is_new,
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => watch = Err(io::Error::other(format!("{}: {e}", unit.display()))),
