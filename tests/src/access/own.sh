@@ -85,6 +85,7 @@ hidepid() {
     is "$(user ls /ssi/proc | grep -cxe "$own" -e "$others")" 1
     is "$(user ssictl run --on n2 -- ssictl ps | grep -w -c -e "^ *$own" -e "^ *$others")" 1
     timeout 20 sh -c 'while :; do :; done' &
+    # shellcheck disable=SC2317 # Its callers get it as an argument.
     usage() { "$1" python3 -Sc 'import _socket; s = _socket.socket(1); s.connect("/run/ssid/io.unum.Cluster")
 s.send(b"{\"method\":\"io.unum.Cluster.Usage\"}\0"); print(s.recv(99999))'; }
     soon 'usage env | grep "\"pid\":$(pgrep -P $!),"'

@@ -130,6 +130,7 @@ start() {
 }
 
 # Their users also get service managers, which come and go.
+# shellcheck disable=SC2009 # pgrep prints no groups.
 processes() { ps -U "$(seq -s , 4001 4020)" -o uid=,gid=,pid=,args= --sort pid | grep -E "$NOTES|busy.log"; }
 have_counted_to() { for uid in "${ASKED[@]}"; do [ "$(<"$DATA/$uid.log")" = "$(seq 0 "$1")" ] || { echo "$uid has not" && return 1; }; done; }
 
