@@ -402,8 +402,10 @@ static int restore_sharing(struct file *const *files, u32 count, struct socket *
 	for (u32 i = 0; i < count; i++) {
 		struct sock *other = sock_from_file(files[i])->sk;
 
-		if (other->sk_type == s->type && other->sk_num == ntohs(s->local_port))
-			is_own = other->sk_reuseport = true;
+		if (other->sk_type == s->type && other->sk_num == ntohs(s->local_port)) {
+			other->sk_reuseport = true;
+			is_own = true;
+		}
 	}
 	s->options[REUSEPORT] = true;
 	return is_own ? restore(sock, s, data) : -EADDRINUSE;
