@@ -99,6 +99,7 @@ fn needs() -> plan::Needs {
         outer: Some("/user.slice".to_owned()),
         lost: Some("io.max".to_owned()),
         private_bytes: 4096,
+        ..plan::Cgroup::default()
     };
     plan::Needs {
         cgroups: vec![cgroup],
