@@ -124,11 +124,12 @@ start_beside_mount() {
     start job "exec sh $LOGS/job.sh"
     soon says job waits
     refused 'sshfs (user 1000) stays' ssictl drain --park
-    sync
 }
 
 check_bare_mount() {
     soon none_is_parked
+    # Each boot of this machine begins with a fresh root disk.
+    install -d -o user $FAR /var/tmp/kept.files
     user ssictl reboot status --news | tee /dev/stderr | grep "$FAR is not mounted.*mount it again"
     lacks $FAR setpriv --reuid 1001 --regid 1001 --clear-groups ssictl reboot status
     kill -USR1 "$(pid job)"
