@@ -78,17 +78,17 @@ hidepid() {
     own=$(sleeper user) others=$(sleeper anna)
     sees() { "$1" ssictl ps | awk '{ print $1 }' | grep -cxe "$own" -e "$others"; }
     is "$(sees user)" 2
-    trap 'mount -o remount,hidepid=off,gid=0 /proc' EXIT
+    trap 'mount -o remount,hidepid=off,gid=0 /proc; kill $busy' EXIT
     mount -o remount,hidepid=invisible,gid=1552 /proc
     soon 'is "$(sees user)" 1'
     is "$(sees anna) $(sees env)" '2 2'
     is "$(user ls /ssi/proc | grep -cxe "$own" -e "$others")" 1
     is "$(user ssictl run --on n2 -- ssictl ps | grep -w -c -e "^ *$own" -e "^ *$others")" 1
-    timeout 20 sh -c 'while :; do :; done' &
+    nice sh -c 'while :; do :; done' &>/dev/null &
+    busy=$!
     # shellcheck disable=SC2317 # Its callers get it as an argument.
     usage() { "$1" python3 -Sc 'import _socket; s = _socket.socket(1); s.connect("/run/ssid/io.unum.Cluster")
-s.send(b"{\"method\":\"io.unum.Cluster.Usage\"}\0"); print(s.recv(99999))'; }
-    soon 'usage env | grep "\"pid\":$(pgrep -P $!),"'
-    lacks "\"pid\":$(pgrep -P $!)," usage user
-    kill $!
+s.send(b"{\"method\":\"io.unum.Cluster.Usage\"}\0"); print(s.recv(99999).decode()[:-1])'; }
+    soon 'usage env | grep "\"pid\":$busy,"'
+    lacks "\"pid\":$busy," usage user
 }
