@@ -239,13 +239,15 @@ impl<'a> Planner<'a> {
     /// Whether a changed file is a log that was truncated or begun anew, while its lines went into a file like `NAME.1.gz`.
     fn was_rotated(&self, file: &Open, found: &Status) -> bool {
         let is_own_log = file.is_log() && found.uid == self.view.worker.user.uid;
+        // `tail -F` cannot tell a new log from the old one if it has got the same inode number.
+        let seems_truncated = found.ino == file.ino && self.is_followed(file);
         let needs_old_lines = |one: &ByPath| match one.state.flags & flag::ACCMODE {
             0 => one.is_mapped || file.is_log() && !self.is_followed(file),
             mode => mode == flag::READ_WRITE || one.used == Use::Rewritten,
         };
         found.is_file()
             && found.bytes < file.bytes
-            && (is_same_inode(file, found) || is_own_log)
+            && (is_same_inode(file, found) || is_own_log || seems_truncated)
             && !self.is_opened(file, needs_old_lines)
             && !newer_companions(self.view, &file.path, self.at.made_ms).is_empty()
     }
