@@ -7,7 +7,7 @@
 #[macro_use]
 mod recording;
 
-use recording::{Data, Sample, value, written};
+use recording::{value, written, Data, Sample};
 use ssi::image;
 use ssi::proto::{file, remote, tape, uapi, wire};
 use zerocopy::{FromZeros, IntoBytes};

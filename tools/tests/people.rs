@@ -47,6 +47,7 @@ fn single(call: &Call) -> Reply {
         }
         "LastBoot" => {
             parameters["items"] = json!([]);
+            parameters["problems"] = json!([]);
             parameters["kernel"]["needs_reboot"] = "a new kernel".into();
         }
         _ => {}
@@ -90,10 +91,13 @@ fn status_answers_on_a_single_server_and_in_a_cluster() {
         let mut reply = example(call);
         if call.method.ends_with(".Status") {
             reply.parameters.as_mut().unwrap()["problems"][0]["text"] = "n3 is dead".into();
+        } else if call.method.ends_with(".LastBoot") {
+            reply.parameters.as_mut().unwrap()["problems"] = json!(["no park"]);
         }
         reply
     };
-    must_say(sh("ssictl status", degraded), 3, &["1 problem n3 is dead"]);
+    let parts = ["2 problems", "n3 is dead", "no park"];
+    must_say(sh("ssictl status", degraded), 3, &parts);
 }
 
 #[test]
