@@ -297,6 +297,13 @@ pub fn names(kind: Kind, ids: &[u32]) -> Result<Names, String> {
     Ok(found)
 }
 
+/// The groups of the account with this name, or with this `+UID`, its own first. None if they cannot be looked up. Blocks.
+pub fn groups_of(user: &str) -> Vec<u32> {
+    let listed = command::output(["20", "id", "-G", "--", user]).unwrap_or_default();
+    let listed = String::from_utf8_lossy(&listed);
+    Vec::from_iter(listed.split_whitespace().filter_map(|id| id.parse().ok()))
+}
+
 /// Those of these users whose shell allows no login. This may take seconds. Users who cannot be looked up are left out.
 pub fn without_login(uids: &BTreeSet<u32>) -> BTreeSet<u32> {
     if uids.is_empty() {

@@ -82,9 +82,7 @@ fn groups_of(name: &str) -> Vec<u32> {
     if let Some((_, groups)) = lock(&RECENT).get(&key).filter(|_| is_urgent()) {
         return groups.clone();
     }
-    let listed = command::output(["20", "id", "-G", "--", name]).unwrap_or_default();
-    let listed = String::from_utf8_lossy(&listed);
-    let groups = Vec::from_iter(listed.split_whitespace().filter_map(|id| id.parse().ok()));
+    let groups = accounts::groups_of(name);
     if is_urgent() && !groups.is_empty() {
         lock(&RECENT).insert(key, (Instant::now(), groups.clone()));
     }
@@ -176,9 +174,14 @@ impl Prospect {
             Purpose::Suspended | Purpose::Protected => !detail.account_groups.is_empty(),
             Purpose::Checkpoint => false,
         };
+        let is_parked = keeps_own && matches!(head.purpose(), Purpose::Parked | Purpose::Files);
         let is_at_stake = |gid: &&u32| !keeps_own || detail.account_groups.contains(gid);
-        let mut all = detail.real_gids.iter().chain(&detail.groups);
-        if uid == 0 || !has_name && bounds.is_none() || !all.any(|gid| is_at_stake(&gid)) {
+        let real = Vec::from_iter(detail.real_gids.iter().filter(is_at_stake));
+        // A user who starts an image himself gets no supplementary group from it: he may have stored the program to outlast its removal.
+        let is_bounded = bounds.is_some() && !is_parked;
+        let others = detail.groups.iter();
+        let others = Vec::from_iter(others.filter(|gid| is_bounded || is_at_stake(gid)));
+        if uid == 0 || !has_name && bounds.is_none() || real.is_empty() && others.is_empty() {
             return Ok(Vec::new());
         }
         if has_name && account.groups.is_empty() {
@@ -186,16 +189,14 @@ impl Prospect {
                 "the groups of user {uid} cannot be looked up"
             )));
         }
-        let is_parked = keeps_own && matches!(head.purpose(), Purpose::Parked | Purpose::Files);
         let is_lost = |gid: &&u32| {
-            is_at_stake(gid)
-                && !account.groups.contains(gid)
+            !account.groups.contains(gid)
                 && bounds.is_none_or(|bounds| !bounds.groups.contains(gid))
                 && (!is_parked || is_known(**gid))
         };
-        match detail.real_gids.iter().find(is_lost) {
+        match real.into_iter().find(is_lost) {
             Some(gid) if !self.is_forced_by_admin => Err(closed(&format!("is not in group {gid}"))),
-            _ => Ok(detail.groups.iter().filter(is_lost).copied().collect()),
+            _ => Ok(others.into_iter().filter(is_lost).copied().collect()),
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use ssi::image::NO_GROUP;
 
-use crate::base::command;
+use crate::base::accounts;
 use crate::process::{proc, wrappers};
 use crate::sys::FileUser;
 use crate::transport::messages::Prepare;
@@ -25,9 +25,7 @@ pub fn uids(pid: u32) -> Vec<u32> {
 
 /// The rights of an account. It has no groups if it cannot be looked up. Blocks.
 pub fn account(uid: u32) -> FileUser {
-    let listed = command::output(["10", "id", "-G", &format!("+{uid}")]).unwrap_or_default();
-    let listed = String::from_utf8_lossy(&listed);
-    let groups = Vec::from_iter(listed.split_whitespace().filter_map(|id| id.parse().ok()));
+    let groups = accounts::groups_of(&format!("+{uid}"));
     let gid = groups.first().copied().unwrap_or(NO_GROUP);
     FileUser { uid, gid, groups }
 }
