@@ -296,15 +296,7 @@ impl Drainer {
         };
         let moved = attempt(false).await;
         let is_at_stake = moves.goes_down && moved.as_ref().err().and_then(precaution).is_some();
-        let roots = Vec::from_iter(convoy.iter().map(|program| program.pid));
-        // A park refuses such a file, too, but only when its writer is frozen.
-        let reopens = move || {
-            let mut families = roots.into_iter().map(proc::family);
-            families.all(|pids| must_reopen_temporary(&pids).is_ok())
-        };
-        match is_at_stake
-            && !(blocking(reopens).await? && self.would_be_parked(moves, &convoy).await)
-        {
+        match is_at_stake && !self.would_be_parked(moves, &convoy).await {
             true => attempt(true).await,
             false => moved,
         }

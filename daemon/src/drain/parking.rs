@@ -25,7 +25,7 @@ use crate::checkpoint::{Images, Roster, WrittenAhead, hooks};
 use crate::migration::companions::convoys;
 use crate::migration::plan::Plan as MovePlan;
 use crate::placement::reports::{
-    Reports, ToCaller, reporting, send_all, stays_for, warns, warns_user,
+    Reports, ToCaller, collecting, reporting, send_all, stays_for, warns, warns_user,
 };
 use crate::process::bonds::Tables;
 use crate::process::clients::Reached;
@@ -330,7 +330,16 @@ impl Drainer {
         if roster.is_none() && self.images.parks_at_shutdown() {
             roster = self.roster().await.ok();
         }
-        self.reserve_in(roster.as_deref(), moves, convoy).await
+        let Some(roster) = roster else { return false };
+        if !self.reserve_in(Some(&roster), moves, convoy).await {
+            return false;
+        }
+        // Some refusals, such as that of a file which cannot be opened again, show only when a program is frozen.
+        let (images, all) = (&self.images, (roster, convoy.to_vec()));
+        let dry_run = |to| async move { images.park(moves.user, all, true, &to).await };
+        let (done, reports) = Box::pin(collecting(dry_run)).await;
+        let mut programs = reports.into_iter().filter_map(|report| report.program);
+        done.is_ok() && programs.all(|program| program.is_parked)
     }
 
     async fn reserve_in(&self, roster: Option<&Roster>, moves: &Moves, convoy: &[Program]) -> bool {
