@@ -15,12 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::connections::open_gate;
 use super::error::Result;
 use super::reader::Reader;
-use super::restart::{MAY_HAVE_RUN, is_keeper};
+use super::restart::{self, MAY_HAVE_RUN};
 use super::store::{Claim, Store, holes};
 use super::{Images, lock, on_thread, probation};
 use crate::base::clock::now_ms;
 use crate::base::user::User;
-use crate::process::proc;
 use crate::transport::messages::checkpoint::{Deed, Head, ImageRequest, Purpose};
 
 const KEPT_FOR_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -129,7 +128,7 @@ impl Images {
 
     /// Claims an image whose program runs, unless it is in work or has changed.
     fn claim_if_running(&self, head: &Arc<Head>) -> Option<Claim> {
-        let runs = || proc::is_alive(head.pid) && !is_keeper(head.pid);
+        let runs = || restart::runs(head.pid);
         let claim = runs().then(|| self.store.claim(&head.id, head.uid, false));
         let claim = claim?.ok()?;
         (runs() && self.store.head(&head.id).as_ref() == Some(head)).then_some(claim)

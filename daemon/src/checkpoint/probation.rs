@@ -16,10 +16,9 @@ use serde::{Deserialize, Serialize};
 use ssi::image::{Kind, Mapping, ProcessRecord, Way, fixed};
 
 use super::error::Result;
-use super::restart::is_keeper;
+use super::restart::{is_keeper, runs};
 use super::store::{Store, is_filling};
 use super::{lock, records};
-use crate::process::proc;
 use crate::sys::Watched;
 
 /// Has a [`Note`] for each image, in this format.
@@ -97,10 +96,6 @@ fn monotonic_ms() -> u64 {
     let now = ClockId::CLOCK_MONOTONIC.now();
     let now = now.map_or(Duration::ZERO, Duration::from);
     now.as_millis().try_into().unwrap_or(0)
-}
-
-fn runs(pid: u32) -> bool {
-    proc::is_alive(pid) && !is_keeper(pid)
 }
 
 /// The program of one image.

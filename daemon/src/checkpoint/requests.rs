@@ -13,7 +13,7 @@ use unum_api::failure::Failure;
 use super::admit::users_may_trace;
 use super::error::{Result, declined, no_image};
 use super::order::Order;
-use super::restart::is_keeper;
+use super::restart::runs;
 use super::store::Claim;
 use super::units::Units;
 use super::{Images, hooks, new_id, on_thread, wait};
@@ -100,8 +100,7 @@ impl Images {
             NodeId::of_pid(pid).is_none_or(|home| [self.here.own, NodeId::ALONE].contains(&home))
                 || self.here.node.is_none(),
             |r| r.state.get() != STATE_AWAY,
-        ) && proc::is_alive(pid)
-            && !is_keeper(pid))
+        ) && runs(pid))
     }
 
     /// The node that runs a process.

@@ -54,6 +54,11 @@ pub(super) fn is_keeper(pid: u32) -> bool {
     proc::comm(pid) == "ssi-keeper" && proc::belongs_to(pid, 0)
 }
 
+/// Whether a process lives, and is no keeper.
+pub(super) fn runs(pid: u32) -> bool {
+    proc::is_alive(pid) && !is_keeper(pid)
+}
+
 /// The trouble of an image whose program was about to run, until it is known that it does.
 pub(super) const MAY_HAVE_RUN: &str = "it may have run since: `ssictl restart` goes back to it";
 
@@ -578,12 +583,7 @@ impl Images {
                     &Ok(()),
                 );
                 // The image may have further programs, whose statuses nobody learns.
-                if status == 0
-                    && !head
-                        .ids
-                        .iter()
-                        .any(|id| proc::is_alive(*id) && !is_keeper(*id))
-                {
+                if status == 0 && !head.ids.iter().any(|id| runs(*id)) {
                     if head.is_once() {
                         self.discard_here(&head.id).await;
                     } else if head.expires_ms != 0 {

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::record::{Action, Phase, Record, Seen};
 use super::registry::{PREFIX, Records};
 use crate::checkpoint::error::Result;
-use crate::checkpoint::restart::is_keeper;
+use crate::checkpoint::restart::runs;
 use crate::checkpoint::{Images, lock};
 use crate::module::failure;
 use crate::process::proc;
@@ -249,8 +249,7 @@ impl Images {
         }
         // It may have been frozen once more, under the present generation.
         if lock(&self.guard.dying).contains(&pid) {
-            lock(&self.guard.dying)
-                .retain(|other| *other != pid || proc::is_alive(pid) && !is_keeper(pid));
+            lock(&self.guard.dying).retain(|other| *other != pid || runs(pid));
             return thaw(true).await;
         }
         if record.decide(&seen) == Action::Search {
