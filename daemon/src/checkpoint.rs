@@ -76,10 +76,8 @@ use crate::transport::messages::checkpoint::Head;
 
 /// How many images one user, and all users, can have in work at a time.
 const MAX_AT_ONCE: (usize, usize) = (16, 128);
-/// How long logins wait for the disk of the store.
+/// How long the start of the daemon waits for the disk of the store.
 const STORE_IN: Duration = Duration::from_secs(20);
-/// The time between two looks for a store that is missing.
-const STORE_AGAIN: Duration = Duration::from_secs(2);
 
 /// What images need of their machine.
 #[derive(Debug)]
@@ -218,10 +216,7 @@ impl Images {
         }
         let resume = async {
             if is_late {
-                tracing::warn!("{}", self.missing_store().await.unwrap_or_default());
-                while self.missing_store().await.is_some() {
-                    tokio::time::sleep(STORE_AGAIN).await;
-                }
+                self.await_late_store().await;
                 self.parks.is_recovered.store(false, SeqCst);
                 self.take_over().await;
                 self.parks.is_recovered.store(true, SeqCst);

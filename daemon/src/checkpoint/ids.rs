@@ -69,7 +69,7 @@ fn own_ids(store: &Store, own: NodeId) -> Vec<u32> {
     }
     let all = Vec::from_iter(all);
     if is_there {
-        store.remember_ids(all.as_bytes());
+        store.remember(all.as_bytes());
     }
     all
 }

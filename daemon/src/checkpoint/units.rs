@@ -141,6 +141,12 @@ impl Units {
         of_machine.any(|unit| unit.role != Role::Host || unit.is_hardened)
     }
 
+    /// Whether the boot would start one of them anew, and has not yet. `directory` has the units of systemd.
+    pub(super) fn have_marker(&self, directory: &Path) -> bool {
+        let mut all = self.services.iter();
+        all.any(|unit| markers::exists(directory, unit))
+    }
+
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let parsed = serde_json::from_slice::<Self>(bytes).ok();
         parsed.filter(|units| units.format == FORMAT)

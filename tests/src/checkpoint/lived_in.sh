@@ -32,13 +32,15 @@ service() {
     ln -s "../$1.service" /etc/systemd/system/multi-user.target.wants/
 }
 
-# The disks appear when ssid has started, or has waited a minute for them.
+# The store appears when ssid has started without it, and the data when the first attempts to resume have failed.
 add_late_disks() {
     install /dev/stdin $NOTES/disks <<'END'
 #!/bin/sh
-for _ in $(seq 20); do [ -S /run/ssid/io.unum.Cluster ] || sleep 3; done
+until systemctl -q is-active systemd-user-sessions; do sleep 5; done
 sleep 10
-for disk in store data; do losetup --find /srv/$disk.ext4; done
+losetup --find /srv/store.ext4
+while [ -e /run/nologin ]; do sleep 3; done
+losetup --find /srv/data.ext4
 END
     service late-disks ExecStart=$NOTES/disks
     for disk in store data; do

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::{Duration, Instant};
@@ -28,6 +29,8 @@ use crate::transport::messages::checkpoint::{Deed, Head, ImageRequest, Purpose};
 
 /// `ssid-resume.service` holds up cron and logins while this file exists and is written again and again.
 const RESUMING: &str = "/run/ssid/resuming";
+/// ssid-resume.service makes this a link to that file.
+const NOLOGIN: &str = "/run/nologin";
 /// What pam_nologin shows meanwhile.
 const NOTICE: &str =
     "The programs that were running before the reboot are being resumed. Try again in a moment.\n";
@@ -38,6 +41,8 @@ const GAINED_S: usize = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The pause before another attempt.
 const AGAIN: Duration = Duration::from_secs(5);
+/// The time between two looks for a store that is missing.
+const STORE_AGAIN: Duration = Duration::from_secs(2);
 /// How long a start waits for another one of the same image.
 const ATTEMPT_IN: Duration = Duration::from_secs(90);
 /// Ends when systemd starts nothing but what waits for the resume. A program may need the machine's database at once.
@@ -57,7 +62,8 @@ impl Images {
     /// Has cron and logins wait if programs are due. Only the first daemon of a boot does, so one that crashes again and again
     /// locks nobody out.
     pub(super) fn delay_logins(&self) {
-        if !self.due().is_empty() && fs::File::create_new(RESUMING).is_ok() {
+        let is_due = !self.due().is_empty() || self.store.is_awaited();
+        if is_due && fs::File::create_new(RESUMING).is_ok() {
             self.barrier.delay_logins();
             self.renew_delay();
         }
@@ -69,8 +75,23 @@ impl Images {
         }
     }
 
+    /// Waits for a store that is missing. What waits for the resume does so for [`RESUME_IN`]: a kept service that started anew would
+    /// outdate its image.
+    pub(in crate::checkpoint) async fn await_late_store(&self) {
+        tracing::warn!("{}", self.missing_store().await.unwrap_or_default());
+        let until = Instant::now() + RESUME_IN;
+        while self.missing_store().await.is_some() {
+            match Instant::now() < until {
+                true => self.renew_delay(),
+                false => drop(fs::remove_file(RESUMING)),
+            }
+            sleep(STORE_AGAIN).await;
+        }
+    }
+
     pub(in crate::checkpoint) async fn resume_after_boot(self: &Arc<Self>) {
         self.restore_names().await;
+        self.renew_delay();
         let due = self.due();
         if !due.is_empty() {
             // logind makes no session before logins are allowed.
@@ -101,8 +122,32 @@ impl Images {
             self.renew_delay();
             sleep(LOOK_EVERY).await;
         }
+        self.hold_services().await;
         let _ = fs::remove_file(RESUMING);
         work.join_all().await;
+    }
+
+    /// Lets users log in, and waits for the kept services that are tried again, as when their disk is late. A new start would outdate them.
+    async fn hold_services(self: &Arc<Self>) {
+        let until = Instant::now() + RESUME_IN;
+        let are_due = |this: Arc<Self>| {
+            if fs::read_link(NOLOGIN).is_ok_and(|target| target == Path::new(RESUMING)) {
+                let _ = fs::remove_file(NOLOGIN);
+            }
+            let units = |head: &Arc<Head>| Units::read(&this.store, &head.id).ok();
+            let due = this.due();
+            due.iter()
+                .filter_map(units)
+                .any(|all| all.have_marker(&this.units))
+        };
+        while Instant::now() < until && !self.is_shutting_down.load(SeqCst) {
+            let this = Arc::clone(self);
+            if !blocking(move || are_due(this)).await.unwrap_or(false) {
+                return;
+            }
+            self.renew_delay();
+            sleep(Duration::from_secs(1)).await;
+        }
     }
 
     /// Waits until the barrier is open, and opens it after [`STALLED_S`].

@@ -253,7 +253,7 @@ impl Images {
     /// begins that, and each waits for it, but no longer than [`NAMES_IN`].
     pub(crate) async fn restore_names(self: &Arc<Self>) {
         if !self.await_store().await {
-            return;
+            return self.delay_logins();
         }
         let once = || async {
             self.delay_logins();

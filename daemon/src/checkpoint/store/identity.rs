@@ -18,6 +18,7 @@ use super::{Store, is_id, make_directory, names_in, replace};
 use crate::base::{command, random};
 use crate::checkpoint::error::Missing;
 use crate::checkpoint::lock;
+use crate::transport::messages::checkpoint::Purpose;
 
 /// The file in the store.
 const IDENTITY: &str = "identity";
@@ -26,6 +27,8 @@ const RECORD: &str = "store.json";
 const FORMAT: u32 = 1;
 /// The file beside that with the process IDs of the images.
 const IDS: &str = "store.ids";
+/// The empty file beside that which exists while the store has parked programs.
+const PARKED: &str = "store.parked";
 const MAX_LINKS: u32 = 40;
 
 /// A directory at the path of the store.
@@ -205,14 +208,25 @@ impl Store {
         true
     }
 
-    /// Keeps a copy of the encoded process IDs of the images, which must be reserved also while the store is late.
-    pub(in crate::checkpoint) fn remember_ids(&self, ids: &[u8]) {
-        if let Some(records) = self.records.as_ref()
-            && self.remembered_ids() != ids
-        {
-            // A park must not wait for this disk, and its shutdown syncs the file.
+    /// Notes what a boot must know while the store is late: the encoded process IDs of the images, and whether programs are parked.
+    pub(in crate::checkpoint) fn remember(&self, ids: &[u8]) {
+        let Some(records) = &self.records else { return };
+        // A park must not wait for this disk, and its shutdown syncs the files.
+        if self.remembered_ids() != ids {
             let _ = fs::write(records.join(IDS), ids);
         }
+        let mut heads = self.heads().into_iter();
+        let _ = match heads.any(|head| head.purpose() == Purpose::Parked && head.trouble.is_empty())
+        {
+            true => fs::write(records.join(PARKED), ""),
+            false => fs::remove_file(records.join(PARKED)),
+        };
+    }
+
+    /// Whether the store is missing, and had parked programs when it was last seen.
+    pub(in crate::checkpoint) fn is_awaited(&self) -> bool {
+        let has_parked = |records: &PathBuf| records.join(PARKED).exists();
+        !self.is_there() && self.records.as_ref().is_some_and(has_parked)
     }
 
     pub(in crate::checkpoint) fn remembered_ids(&self) -> Vec<u8> {
