@@ -274,9 +274,11 @@ pub(in crate::checkpoint) fn save_temporary(
     }
     let origins = Origins::of(view.worker.user.uid);
     for one in all {
-        one.saved_ms = origins
-            .saved_ms(&one.path, one.modified_ns)
-            .unwrap_or(one.saved_ms);
+        // A directory with the version of the image that has restored it would look like the work of a failed attempt.
+        if one.kind() != libc::S_IFDIR {
+            let restored_ms = origins.saved_ms(&one.path, one.modified_ns);
+            one.saved_ms = restored_ms.unwrap_or(one.saved_ms);
+        }
         left.extend(lost_attributes(one));
     }
     view.trust(Ok(notes_about(left)))
