@@ -336,6 +336,7 @@ impl Images {
             is_forced: ask.force,
             wants_all_files: ask.all_files,
             is_protected: head.purpose() == Purpose::Protected,
+            is_parked: head.purpose() == Purpose::Parked,
             takes_growing_logs: self.here.module.knows_openers(),
             made_ms: head.made_ms,
             boot_ns: self.boot_ns(head),

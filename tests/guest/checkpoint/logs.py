@@ -121,6 +121,30 @@ def rotated():
         must_become(f"of-{manner}", lines + "next\n")
 
 
+def unrotated():
+    """A file beside an input or an output is no sign of a rotation, which would mix two versions."""
+    sh("seq 1000 >input")
+    job = Job("input = open('input', 'rb', 0); input.read(500); out = open('out', 'wb', 0); out.write(b'old lines')")
+    job.suspend()
+    sh("cp input input.1; seq 2001 2200 >input")
+    job.stays_stored("resume", "/input has changed")
+    sh("cat input.1 >input; gzip -S .1.gz out; touch out")
+    with open("out", "wb", 0):
+        job.stays_stored("resume", "/out has changed")
+    job.start("resume")
+
+
+def renumbered():
+    """`tail -F` gets all of a new log that is longer than the old one, and has its inode number."""
+    sh("seq 3 >log")
+    pid, number = tail("-F", "log", "out"), os.stat("log").st_ino
+    suspend(pid)
+    sh("cp log log.1; rm log; seq 4 9 >log")
+    assert os.stat("log").st_ino == number
+    ctl(f"resume {pid}")
+    must_become("out", sh("seq 9") + "\n")
+
+
 def overtaken():
     """The log is rotated during the resume: when it is opened for the first time, for the second, and so on."""
     libc = ctypes.CDLL(None)
@@ -164,6 +188,13 @@ def shared():
     job.start("restart", "--accept log")
     job("os.write(1, b'two')")
     assert sh("ls log*; cat log") == "log\none other two"
+    # The other job is not parked, and writes until the machine goes down.
+    park()
+    until(lambda: not job.exists())
+    sh("printf ' late ' >>log", 0)
+    resume_parked()
+    job("os.write(1, b'three')")
+    assert text("log") == "one other two late three"
 
 
 def served():

@@ -4,14 +4,17 @@
 
 use anyhow::Result;
 
+use super::reboot::sh;
 use crate::harness::cluster::{COMMAND, Cluster, Kind, N1};
-use crate::harness::members::ok;
+use crate::harness::members::{boot, ok};
 use crate::harness::suite::{Leg, Test};
 
 /// Those of `logs.py` for a single server.
-const CASES: [&str; 8] = [
+const CASES: [&str; 10] = [
     "followed",
     "rotated",
+    "unrotated",
+    "renumbered",
     "overtaken",
     "shared",
     "served",
@@ -24,7 +27,21 @@ pub(super) fn tests() -> Vec<Test> {
     let of = |name: &'static str| Test::new(format!("logs-{name}"), move |c| case(c, name));
     let mut tests = Vec::from(CASES.map(|name| of(name).on(Leg::Single)));
     tests.push(Test::new("checkpoint-reader-moves", |c| case(c, "moved")).calm());
+    tests.push(Test::new("logs-heartbeat", heartbeat).on(Leg::Single));
     tests
+}
+
+/// A program that is parked later rewrites a file that an earlier one has open.
+fn heartbeat(cluster: &Cluster) -> Result<()> {
+    let park = "echo 1 | user tee $LOGS/beat; start reader \"exec sleep infinity <$LOGS/beat\"
+        park; echo 2 >$LOGS/beat; sync";
+    sh(cluster, N1, park)?;
+    boot(cluster, N1)?;
+    sh(
+        cluster,
+        N1,
+        "soon none_is_parked; grep -x 2 /proc/$(pid reader)/fd/0; end_all",
+    )
 }
 
 fn case(cluster: &Cluster, name: &str) -> Result<()> {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use ssi::proto::file::flag;
+use ssi::proto::local_files::is_local as is_temporary;
 
 use super::closed::is_unfinished;
 use super::compare::{Now, compare, is_same_inode, newer_companions, renamed, split};
@@ -17,7 +18,10 @@ use crate::worker::Status;
 
 /// How many files a refusal names.
 const MAX_NAMED: usize = 4;
+/// For how long after the image of a parked program the others may still have run, in ms.
+const OF_PARK_MS: u64 = 300_000;
 const OR_ACCEPT: &str = "or take it as it is with --accept FILE";
+const REWRITTEN: &str = "was truncated or rewritten, and it reads on at its old position";
 const NOT_CUT: &str = "is not cut, because others may have appended to it: it may get lines twice";
 
 /// The circumstances of a restart.
@@ -27,6 +31,8 @@ pub(in crate::checkpoint) struct Occasion {
     pub goes_back: bool,
     /// Whether it restarts by itself, so that nobody is there to follow advice.
     pub is_protected: bool,
+    /// Whether it was parked, so that the programs around it have run on for a moment.
+    pub is_parked: bool,
     pub is_other_node: bool,
     pub is_other_boot: bool,
     /// Whether it moves to or from an edge node. Then the files here are older than those that it brings.
@@ -55,6 +61,11 @@ impl Occasion {
         self.is_other_boot || self.goes_back || self.wants_all_files
     }
 
+    /// Whether another job may have had this log from the same `>`. A park does not look, because all of them end.
+    pub(super) fn may_share(&self, file: &Open) -> bool {
+        file.is_shared || self.is_parked && file.used() == Use::Extended
+    }
+
     pub(super) fn accepts(&self, path: &[u8]) -> bool {
         self.accepted
             .iter()
@@ -67,6 +78,8 @@ pub(super) enum Action<'a> {
     Take,
     /// The same, with this note.
     TakeAndSay(&'static str),
+    /// The program gets a new file of that name, and reads it from its beginning.
+    Reread,
     /// The program gets the file under the name that it has now.
     Follow(Vec<u8>),
     /// The program gets a new, empty file.
@@ -239,17 +252,25 @@ impl<'a> Planner<'a> {
     /// Whether a changed file is a log that was truncated or begun anew, while its lines went into a file like `NAME.1.gz`.
     fn was_rotated(&self, file: &Open, found: &Status) -> bool {
         let is_own_log = file.is_log() && found.uid == self.view.worker.user.uid;
-        // `tail -F` cannot tell a new log from the old one if it has got the same inode number.
-        let seems_truncated = found.ino == file.ino && self.is_followed(file);
         let needs_old_lines = |one: &ByPath| match one.state.flags & flag::ACCMODE {
-            0 => one.is_mapped || file.is_log() && !self.is_followed(file),
+            0 => {
+                let has_unread = file.is_log() || one.position < file.bytes;
+                one.is_mapped || has_unread && !self.is_followed(file)
+            }
             mode => mode == flag::READ_WRITE || one.used == Use::Rewritten,
+        };
+        let is_numbered = |path: &Vec<u8>| {
+            path.get(file.path.len() + 1)
+                .is_some_and(u8::is_ascii_digit)
         };
         found.is_file()
             && found.bytes < file.bytes
-            && (is_same_inode(file, found) || is_own_log || seems_truncated)
+            && (is_same_inode(file, found) || is_own_log)
             && !self.is_opened(file, needs_old_lines)
-            && !newer_companions(self.view, &file.path, self.at.made_ms).is_empty()
+            && newer_companions(self.view, &file.path, self.at.made_ms)
+                .iter()
+                .any(is_numbered)
+            && (file.used() != Use::Extended || self.writer_of(&file.path).is_none())
     }
 
     /// The rules for a log that has changed in a way which its reader or writer would have met while it ran.
@@ -259,8 +280,15 @@ impl<'a> Planner<'a> {
             return None;
         }
         let found = self.view.status(&file.path).ok()?;
-        if file.used() == Use::Read && self.is_followed(file) && is_same_inode(file, &found) {
-            return Some(Action::Take);
+        if file.used() == Use::Read && self.is_followed(file) && found.ino == file.ino {
+            let is_same = is_same_inode(file, &found);
+            return match now {
+                _ if self.at.goes_back => is_same.then_some(Action::Take),
+                Now::Grown => Some(Action::Take),
+                _ if is_same => Some(Action::TakeAndSay(REWRITTEN)),
+                // `tail -F` cannot tell a new log from the old one if it has got the same inode number.
+                _ => Some(Action::Reread),
+            };
         }
         (!self.at.goes_back && self.was_rotated(file, &found)).then_some(Action::TakeAndSay(
             "was rotated, and it goes on with the present one",
@@ -269,7 +297,10 @@ impl<'a> Planner<'a> {
 
     /// The rules for a log that was opened with `>` for several jobs. They had one position in it, and now each has its own.
     fn of_shared_output(&self, file: &Open, now: Now) -> Option<Action<'a>> {
-        if !file.is_shared || !matches!(now, Now::Same | Now::Grown) {
+        if !self.at.may_share(file)
+            || !file.is_shared && now == Now::Same
+            || !matches!(now, Now::Same | Now::Grown)
+        {
             return None;
         }
         let why = match self.writer_of(&file.path) {
@@ -386,6 +417,21 @@ impl<'a> Planner<'a> {
         let path = &file.path[..];
         let renamed = self.renamed.get(path);
         let found = self.view.look(path).ok().map(|found| found.0);
+        // A program that was parked later has written it, as it could have while the reader ran.
+        let is_of_park = |found: &Status| {
+            let at_ms = u64::try_from(found.modified_ns / 1_000_000).unwrap_or(0);
+            (is_same_inode(file, found) || is_temporary(path))
+                && found.modified_ns < at.boot_ns
+                && at_ms.abs_diff(at.made_ms) < OF_PARK_MS
+        };
+        if at.is_parked
+            && at.is_other_boot
+            && file.used() == Use::Read
+            && !self.is_opened(file, |one| one.is_mapped || one.is_locked)
+            && found.as_ref().is_some_and(is_of_park)
+        {
+            return Action::TakeAndSay(REWRITTEN);
+        }
         let own = found.filter(|found| found.is_file() && found.uid == self.view.worker.user.uid);
         // The program has renamed its result, and begun the next one under the old name.
         let is_successor = (file.used() == Use::Extended

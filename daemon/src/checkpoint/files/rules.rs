@@ -120,6 +120,10 @@ fn carry_out(
         notes.extend(match action {
             Action::Take | Action::Refuse(_) => None,
             Action::TakeAndSay(what) => say(what),
+            Action::Reread => {
+                changes.log_ends.insert(path.clone(), 0);
+                say("was begun anew, and it reads the present one")
+            }
             Action::Cut(from) => note_new(cut(view, open[&path], &from)?),
             Action::PutBack => note_new(put_back(view, image, planner.saved[&path[..]])?),
             Action::Create => {
@@ -182,7 +186,7 @@ fn note_state(view: &View, file: &Open, at: &Occasion, changes: &mut Changes) ->
     if file.used() <= Use::Appended && found.is_file() && at.takes_growing_logs {
         state.changed_ns = PathState::GROWING;
     }
-    if file.is_log() && found.bytes < file.bytes || file.is_shared && found.bytes > file.bytes {
+    if file.is_log() && found.bytes < file.bytes || at.may_share(file) && found.bytes > file.bytes {
         changes.log_ends.insert(file.path.clone(), found.bytes);
     }
     changes.states.insert(file.path.clone(), state);
