@@ -175,12 +175,11 @@ impl Prospect {
             Purpose::Checkpoint => false,
         };
         let is_parked = keeps_own && matches!(head.purpose(), Purpose::Parked | Purpose::Files);
+        // A user who starts an image himself gets no group from it: he may have stored the program to outlast its removal.
+        let keeps_own = keeps_own && (is_parked || bounds.is_none());
         let is_at_stake = |gid: &&u32| !keeps_own || detail.account_groups.contains(gid);
         let real = Vec::from_iter(detail.real_gids.iter().filter(is_at_stake));
-        // A user who starts an image himself gets no supplementary group from it: he may have stored the program to outlast its removal.
-        let is_bounded = bounds.is_some() && !is_parked;
-        let others = detail.groups.iter();
-        let others = Vec::from_iter(others.filter(|gid| is_bounded || is_at_stake(gid)));
+        let others = Vec::from_iter(detail.groups.iter().filter(is_at_stake));
         if uid == 0 || !has_name && bounds.is_none() || real.is_empty() && others.is_empty() {
             return Ok(Vec::new());
         }

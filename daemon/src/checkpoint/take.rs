@@ -38,7 +38,7 @@ use crate::module::failure;
 use crate::module::tape::{Storing, Tape};
 use crate::process::{proc, wrappers};
 use crate::transport::messages::Prepare;
-use crate::transport::messages::checkpoint::Head;
+use crate::transport::messages::checkpoint::{Bounds, Head};
 use crate::worker::Worker;
 
 /// A family goes on during its checkpoint if so much memory is free, or as much as it has.
@@ -319,6 +319,8 @@ impl Images {
             writer,
             detail,
             prospect: Prospect {
+                // A user must be able to resume it from his next login.
+                bounds: (!order.user.is_admin && !account.groups.is_empty()).then(Bounds::default),
                 account,
                 has_units: true,
                 next_series: order.next_series,

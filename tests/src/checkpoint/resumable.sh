@@ -28,7 +28,10 @@ case_groups() {
     ssictl resume --parked
     test "$(groups_of unit)" = 'Gid: 33 33 33 33 Groups: 29 44'
     test "$(groups_of old)" = 'Gid: 2003 2003 2003 2003 Groups:'
+    # She would get a group back that she lacks.
+    refused 'would not resume' setpriv --reuid 2003 --regid 100 --clear-groups ssictl suspend "$(pid old)"
     ssictl suspend "$(pid old)"
+    refused 'not in group 2003' setpriv --reuid 2003 --regid 100 --clear-groups ssictl resume "$(pid old)"
     ssictl resume "$(pid old)"
     ssictl suspend "$(pid unit)"
     gpasswd -d cara audio
