@@ -54,15 +54,16 @@ fn commands<'t>(table: &'t str, user: Option<&str>) -> Vec<(bool, &'t str)> {
     table.lines().filter_map(command).collect()
 }
 
-/// Whether one of the `commands` of `@reboot` has as many of these arguments as any other command.
+/// Whether these arguments may come from `@reboot`: they do not if only other `commands` have all of them.
 fn resembles_boot(commands: &[(bool, &str)], arguments: &[&str]) -> bool {
     let name = |word: &str| word.rsplit('/').next().unwrap_or(word).to_lowercase();
     let names = BTreeSet::from_iter(arguments.iter().flat_map(|one| one.split(' ')).map(name));
-    let score = |(is_of_boot, command): &(bool, &str)| {
+    let has_all = |(_, command): &&(bool, &str)| {
         let words = command.split([' ', '\t', ';', '&', '"', '\'']).map(name);
-        ((&BTreeSet::from_iter(words) & &names).len(), *is_of_boot)
+        BTreeSet::from_iter(words).is_superset(&names)
     };
-    commands.iter().map(score).max().is_some_and(|best| best.1)
+    let fitting = commands.iter().filter(has_all);
+    fitting.map(|one| one.0).max().unwrap_or(true)
 }
 
 /// Whether the program `pid` of the user `uid`, which cron has started, may come from an `@reboot` line. `units` has the units of systemd.
@@ -126,11 +127,10 @@ mod tests {
 
     #[test]
     fn a_line_for_the_boot_does_not_cost_the_jobs_of_other_lines() {
-        let table =
-            "@reboot /usr/bin/screen -dmS game ./run\n* * * * * screen -dmS sync 'bin/sync'";
+        let table = "@reboot /usr/bin/screen -dmS game ./run\n* * * * * screen -dmS sync 'bin/sync'\n@daily python3 backup.py";
         let is_of_boot = |line: &str| resembles_boot(&commands(table, None), &[line]);
         assert!(is_of_boot("SCREEN -dmS game ./run"));
         assert!(!is_of_boot("SCREEN -dmS sync bin/sync"));
-        assert!(is_of_boot("unknown"));
+        assert!(is_of_boot("python3 bot.py"));
     }
 }

@@ -158,6 +158,16 @@ pub fn command_line(pid: u32) -> Option<Vec<u8>> {
     read_soon(pid, &["cmdline"])
 }
 
+/// The value of a variable in the environment with which a process has begun.
+pub fn variable(pid: u32, name: &str) -> Option<String> {
+    let all = read_soon(pid, &["environ"])?;
+    let all = String::from_utf8_lossy(&all);
+    let mut entries = all.split('\0').filter_map(|entry| entry.split_once('='));
+    entries
+        .find(|one| one.0 == name)
+        .map(|one| one.1.to_owned())
+}
+
 /// The absolute paths in the arguments and the environments of these processes.
 pub fn mentioned_paths(pids: &[u32]) -> BTreeSet<Vec<u8>> {
     let mut all = BTreeSet::new();

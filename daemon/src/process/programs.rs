@@ -39,6 +39,15 @@ pub struct Program {
     pub service: Option<Service>,
 }
 
+/// Whether a cgroup is a scope of the machine that `systemd-run` may have made. That of a container has its ID in its name.
+fn is_scope_of_job(cgroup: &str) -> bool {
+    let name = cgroup.strip_prefix("/system.slice/");
+    let name = name.and_then(|path| path.split('/').next()?.strip_suffix(".scope"));
+    name.is_some_and(|name| {
+        !name.starts_with("unum-") && name.split('-').all(|word| word.len() != 64)
+    })
+}
+
 /// What is known about a process of this machine.
 #[derive(Clone, Debug)]
 struct Seen {
@@ -217,8 +226,8 @@ impl Here {
                         && unit.strip_suffix(".service") == Some(&seen.comm)
                 }),
             };
-            let is_in_unit = Service::of_cgroup(&seen.cgroup).is_some()
-                || seen.cgroup.starts_with("/system.slice/run-");
+            let is_in_unit =
+                Service::of_cgroup(&seen.cgroup).is_some() || is_scope_of_job(&seen.cgroup);
             (is_in_unit && !is_host && !self.is_login(seen) && !seen.is_in_pod()).then_some(seen)
         };
         let first = |&pid: &u32| {
@@ -388,6 +397,7 @@ mod tests {
     #[test]
     fn jobs_of_root_are_found_and_the_daemons_that_start_them_are_not() {
         let (cron, ssh) = ("/system.slice/cron.service", "/system.slice/ssh.service");
+        let container = format!("/system.slice/docker-{:064}.scope", 1);
         let all = BTreeMap::from([
             (10, seen(1, 0, "cron", cron)),
             (11, seen(10, 0, "cron", cron)),
@@ -399,11 +409,12 @@ mod tests {
             (17, seen(16, 101, "sshd-auth", ssh)),
             (18, seen(1, 0, "tmux: server", ssh)),
             (19, seen(1, 0, "dd", "/system.slice/run-8.scope")),
-            (20, seen(1, 0, "nginx", "/system.slice/docker-1.scope")),
+            (20, seen(1, 0, "nginx", &container)),
+            (21, seen(1, 0, "cp", "/system.slice/copy.scope")),
         ]);
         let named = Vec::new();
         let others = Here { all, named }.others(&[14].into());
-        assert!(others.iter().map(|p| p.pid).eq([12, 18, 19]));
+        assert!(others.iter().map(|p| p.pid).eq([12, 18, 19, 21]));
     }
 
     #[test]

@@ -8,9 +8,11 @@ NOTES=/var/tmp/owners
 install -d -m 1777 $NOTES
 UNITS=(game script supervisor wiki desktop)
 # Those that a park keeps, those that the boot starts anew, and those that end.
-KEPT=(7101 7107 7108 7113 7114)
-ANEW=(7102 7103 7104 7105 7106 7115)
-ENDED=(7111 7112)
+KEPT=(7101 7107 7108 7113 7114 7119 7122)
+ANEW=(7102 7103 7104 7105 7106 7115 7118)
+ENDED=(7111 7112 7120 7121)
+# Those that cron starts at the boot.
+OF_CRON=(7109 7116 7117)
 
 soon() {
     for _ in {1..240}; do "$@" && return; sleep 1; done
@@ -63,16 +65,23 @@ start_all() {
     unit wiki User=olga Slice=apps.slice 'ExecStart=sleep 7106'
     unit desktop User=olga PAMName=login 'ExecStart=sleep 7115'
     unit by-hand User=www-data 'ExecStart=sleep 7112'
-    printf '%s\n' '#!/bin/sh' 'runuser -u olga -- screen -dmS one sleep 7103' "su - olga -c 'screen -dmS two sleep 7104'" |
-        install /dev/stdin /etc/rc.local
+    unit manual User=olga 'ExecStart=sleep 7122'
+    unit nightly Type=oneshot 'ExecStart=sleep 7121'
+    printf '%s\n' '[Timer]' OnCalendar=2099-01-01 >/etc/systemd/system/nightly.timer
+    printf '%s\n' '#!/bin/sh' 'runuser -u olga -- screen -dmS one sleep 7103' "su - olga -c 'screen -dmS two sleep 7104'" \
+        'systemd-run -q --uid olga sleep 7118' | install /dev/stdin /etc/rc.local
     systemctl -q enable "${UNITS[@]}"
-    systemctl start "${UNITS[@]}" by-hand rc-local user@2101
+    systemctl start --no-block nightly.timer nightly
+    systemctl start "${UNITS[@]}" by-hand manual rc-local user@2101
+    # It begins while a script of the boot may still start something.
+    systemd-run -q --unit once su olga -c 'exec sleep 7119'
     printf '%s\n' '[Service]' Type=forking 'ExecStart=tmux -L unit new -d "exec sleep 7108"' '[Install]' WantedBy=default.target |
         olga sh -c 'mkdir -p ~/.config/systemd/user; cat >~/.config/systemd/user/desk.service'
     olga systemctl -q --user enable --now desk
     olga crontab - <<<"@reboot tmux -L boot new -d 'exec sleep 7109'
 * * * * * rm $NOTES/due 2>&- && setsid -f sleep 7110 </dev/null >/dev/null 2>&1"
-    echo '@reboot root runuser -u olga -- screen -dmS three sleep 7116' >/etc/cron.d/owners
+    printf '@reboot root %s\n' '/usr/sbin/runuser -u olga -- screen -dmS three sleep 7116' "sleep 40; su olga -c 'screen -dmS late sleep 7117'" >/etc/cron.d/owners
+    systemd-run -q --scope --unit copy setsid -f sleep 7120 </dev/null &>/dev/null
     systemd-run -q --uid olga --slice user-2101.slice --unit in-slice sleep 7107
     systemd-run -q --unit backup sleep 7111
     systemd-run -q --scope --slice user-0.slice tmux -L root new -d 'exec sleep 7113'
@@ -92,14 +101,14 @@ names_losses() {
 foresee() {
     ask ssictl reboot --dry-run
     names_losses 'would end'
-    expect says '^in all: 5 programs to keep, and 10 not'
+    expect says '^in all: 7 programs to keep, and 13 not'
 }
 
 each_runs_once() {
     resumed
-    for n in "${ANEW[@]}" 7109 7116; do soon pids "$n"; done
+    for n in "${ANEW[@]}" "${OF_CRON[@]}"; do soon pids "$n"; done
     for n in "${KEPT[@]}"; do expect is_same "$n"; done
-    for n in "${ANEW[@]}" 7109 7116; do expect runs_once "$n"; done
+    for n in "${ANEW[@]}" "${OF_CRON[@]}"; do expect runs_once "$n"; done
     expect systemctl is-active game
     expect systemctl is-active lines
     expect olga systemctl --user is-active desk
@@ -115,7 +124,7 @@ check_first() {
 
 start_by_cron() {
     olga touch $NOTES/due
-    note "${ANEW[@]}" 7109 7116 7110
+    note "${ANEW[@]}" "${OF_CRON[@]}" 7110
     ask ssictl reboot --dry-run
     expect names 'would end' 7109
     expect spares 7110
@@ -125,7 +134,7 @@ check_second() {
     each_runs_once
     expect is_same 7110
     ask ssictl reboot status
-    for n in "${ANEW[@]}" 7109 7116; do expect names ended "$n"; done
+    for n in "${ANEW[@]}" "${OF_CRON[@]}"; do expect names ended "$n"; done
     # A user does not start the cron that an administrator has stopped.
     systemctl stop cron
     pkill -KILL -fx 'sleep 7110' || true
@@ -143,10 +152,10 @@ end_all() {
     olga crontab -r
     systemctl -q disable --now "${UNITS[@]}"
     systemctl stop rc-local
-    for name in "${UNITS[@]}" by-hand; do rm "/etc/systemd/system/$name.service"; done
-    rm /etc/rc.local /etc/cron.d/owners
+    for name in "${UNITS[@]}" by-hand manual nightly; do rm "/etc/systemd/system/$name.service"; done
+    rm /etc/rc.local /etc/cron.d/owners /etc/systemd/system/nightly.timer
     loginctl disable-linger olga
-    pkill -fx 'sleep 71[01].' || true
+    pkill -fx '(/usr/bin/)?sleep 71[012].' || true
     systemctl stop user-2101.slice
     soon userdel --remove olga
     systemctl daemon-reload

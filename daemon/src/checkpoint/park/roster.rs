@@ -236,7 +236,7 @@ impl Images {
                 None if is_of_cron() && cron::starts_at_boot(&self.units, pid, uid) => {
                     "cron starts it anew, by a line with @reboot"
                 }
-                None if scripts.have_started(pid) => "a script of the boot starts it anew",
+                _ if scripts.have_started(&program) => "a script of the boot starts it anew",
                 service => {
                     let fate = service.as_ref().and_then(|service| fates.get(service));
                     roster.add(program, fate);

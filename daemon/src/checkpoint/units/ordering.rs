@@ -3,7 +3,8 @@
 //! Sees to it that a shutdown parks, and stops no program before that.
 //!
 //! systemd stops units in the reverse of their order, so [`PARKER`] comes after all others. The packages order the transient services
-//! whose names begin with one of [`ORDERED`]. systemd has no drop-in for all transient units, so each other one gets its own.
+//! whose names begin with one of [`ORDERED`]. systemd has no drop-in for all transient units, so each other one gets its own. So does an
+//! installed service that runs without being enabled.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -32,7 +33,16 @@ const OWN: [&str; 2] = ["unum-", "ssid-"];
 /// systemd has a link `invocation:NAME` here for each unit that runs.
 const RUNNING: &str = "/run/systemd/units";
 
-/// Why transient units are not being ordered.
+/// Where the files of installed units are: first those of the administrator.
+const INSTALLED: [&str; 3] = [
+    "/etc/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+];
+/// Where the drop-ins of those last until the next boot.
+const OF_THIS_BOOT: &str = "/run/systemd/system";
+
+/// Why units are not being ordered.
 static TROUBLE: Mutex<Option<String>> = Mutex::new(None);
 
 fn is_daemon_of_machine() -> bool {
@@ -50,8 +60,8 @@ pub(crate) fn arm_parker(units: &Path) {
 }
 
 /// Gives the drop-in to a unit that needs it, and returns whether that calls for a reload. One of root does so only `with_roots`.
-/// systemd removes the drop-in with the unit. Blocks.
-fn order(unit: &Path, with_roots: bool) -> io::Result<bool> {
+/// Its settings are in `file`. Blocks.
+fn order(unit: &Path, file: &Path, with_roots: bool) -> io::Result<bool> {
     let name = unit.file_name().unwrap_or_default().to_string_lossy();
     let begins = |all: &[&str]| all.iter().any(|prefix| name.starts_with(prefix));
     let needs_it = name.ends_with(".service") && !begins(&ORDERED);
@@ -60,8 +70,9 @@ fn order(unit: &Path, with_roots: bool) -> io::Result<bool> {
         return Ok(false);
     }
     // An order of its own might make a cycle with this one.
-    let text = String::from_utf8_lossy(&fs::read(unit)?).into_owned();
-    if text.contains(PARKER) || text.contains("ssid-drain.service") {
+    let text = String::from_utf8_lossy(&fs::read(file)?).into_owned();
+    let own_order = [PARKER, "ssid-drain.service", "DefaultDependencies=no"];
+    if own_order.iter().any(|sign| text.contains(sign)) {
         return Ok(false);
     }
     fs::create_dir_all(&directory)?;
@@ -71,25 +82,51 @@ fn order(unit: &Path, with_roots: bool) -> io::Result<bool> {
     Ok(with_roots || users.any(|user| !["root", "0"].contains(&user)))
 }
 
+/// The running services that no target wants, each with its file. Of those of packages, only the ones that run as a user count.
+fn unwanted() -> Vec<(PathBuf, PathBuf)> {
+    let wanting = INSTALLED.iter().flat_map(fs::read_dir).flatten().flatten();
+    let mut wanting = Vec::from_iter(wanting.map(|entry| entry.path()));
+    wanting.retain(|path| path.to_string_lossy().ends_with(".target.wants"));
+    let with_file = |name: String| {
+        let template = name
+            .split_once('@')
+            .map(|parts| format!("{}@.service", parts.0));
+        let names = [&name].into_iter().chain(&template);
+        let mut files = names.flat_map(|name| INSTALLED.map(|top| Path::new(top).join(name)));
+        let file = files.find(|file| file.is_file())?;
+        let text = fs::read_to_string(&file).ok()?;
+        let counts = !file.starts_with(INSTALLED[2])
+            || text.contains("\nUser=") && text.contains("\nWantedBy=");
+        counts.then(|| (Path::new(OF_THIS_BOOT).join(&name), file))
+    };
+    let is_unwanted = |name: &String| {
+        name.ends_with(".service") && !wanting.iter().any(|all| all.join(name).is_symlink())
+    };
+    Vec::from_iter(running().filter(is_unwanted).filter_map(with_file))
+}
+
 /// Whether a unit is a timer whose countdown begins anew with each reload.
 fn counts_down(unit: &Path) -> bool {
     unit.extension().is_some_and(|kind| kind == "timer")
         && fs::read_to_string(unit).is_ok_and(|text| text.contains("\nOnActiveSec="))
 }
 
-/// Orders the transient units that there are, and returns what tells of the next one. One that fails does not hold up the others.
+/// Orders the units that there are, and returns what tells of the next one. One that fails does not hold up the others.
 fn order_all(units: &Path) -> io::Result<File> {
     // systemd makes it only for its first transient unit.
     fs::create_dir_all(TRANSIENT)?;
     let watch = inotify::init(CreateFlags::CLOEXEC).and_then(|watch| {
-        inotify::add_watch(&watch, TRANSIENT, WatchFlags::CLOSE_WRITE).map(|_| File::from(watch))
+        inotify::add_watch(&watch, TRANSIENT, WatchFlags::CLOSE_WRITE)?;
+        inotify::add_watch(&watch, RUNNING, WatchFlags::MOVED_TO).map(|_| File::from(watch))
     });
     let (mut has_changed, mut watch) = (false, watch.map_err(io::Error::from));
     let all = Vec::from_iter(fs::read_dir(TRANSIENT)?.flatten().map(|entry| entry.path()));
     // No service of root is parked. Its order only lets the park name it, which is not worth a late timer.
     let with_roots = !all.iter().any(|unit| counts_down(unit));
-    for unit in all {
-        match order(&unit, with_roots) {
+    // systemd removes the drop-in of a transient unit with that.
+    let transient = all.into_iter().map(|unit| (unit.clone(), unit));
+    for (unit, file) in transient.chain(unwanted()) {
+        match order(&unit, &file, with_roots) {
             Ok(is_new) => has_changed |= is_new,
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => watch = Err(io::Error::other(format!("{}: {e}", unit.display()))),
@@ -102,13 +139,13 @@ fn order_all(units: &Path) -> io::Result<File> {
 }
 
 fn note_trouble(e: &io::Error) {
-    let text = format!("a shutdown may stop transient services before it parks them: {e}");
+    let text = format!("a shutdown may stop services before it parks them: {e}");
     if lock(&TROUBLE).replace(text.clone()).is_none() {
         tracing::warn!("{text}");
     }
 }
 
-/// Orders the transient units as they appear, and begins anew after a failure. Blocks for ever.
+/// Orders the units as they appear, and begins anew after a failure. Blocks for ever.
 fn follow(units: &Path) {
     loop {
         let next = order_all(units).and_then(|mut events| {
@@ -133,14 +170,18 @@ pub(in crate::checkpoint) fn start(units: PathBuf) {
     }
 }
 
-/// Those of the running units that a park needs, or that have the programs of a login.
-fn running() -> Vec<String> {
+/// The names of the units that run.
+fn running() -> impl Iterator<Item = String> {
     let all = fs::read_dir(RUNNING).into_iter().flatten().flatten();
-    let names = all.filter_map(|entry| {
+    all.filter_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
         name.strip_prefix("invocation:").map(str::to_owned)
-    });
-    Vec::from_iter(names.filter(|name| {
+    })
+}
+
+/// Those that a park needs, or that have the programs of a login.
+fn needed() -> Vec<String> {
+    Vec::from_iter(running().filter(|name| {
         name == "ssid.service"
             || name.starts_with("user@")
             || name.starts_with("session-") && name.ends_with(".scope")
@@ -175,10 +216,10 @@ impl Images {
         if !self.store.settings.park_at_shutdown || !Path::new("/run/systemd/system").exists() {
             return Vec::new();
         }
-        let before = running();
+        let before = needed();
         let words = ["show", "--property=LoadState,ActiveState,After", PARKER];
         let shown = Manager::new(&self.units, None).systemctl(&words);
-        let mut running = running();
+        let mut running = needed();
         running.retain(|unit| before.contains(unit));
         let mut problems = Vec::from_iter(obstacle(&shown.unwrap_or_default(), &running));
         problems.extend(lock(&TROUBLE).clone());

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use zbus::Message;
 use zbus::message::Type;
 use zbus::zvariant::serialized::{Context, Data};
-use zbus::zvariant::{Endian, Value};
+use zbus::zvariant::{Endian, Signature, Value};
 
 use super::{Manager, silent};
 
@@ -24,7 +24,7 @@ const MAX_BYTES: u64 = 16 << 20;
 pub type Values = BTreeMap<String, Vec<String>>;
 
 impl Manager {
-    /// The properties of one of its units. Booleans read `yes` or `no`, times are in µs, and the largest number reads `infinity`.
+    /// The properties of one of its units. Booleans read `yes` or `no`, times are in µs, bytes are hexadecimal, and the largest number reads `infinity`.
     pub(crate) fn properties(&self, unit: &str) -> io::Result<Values> {
         let socket = match self.user {
             Some(uid) => format!("/run/user/{uid}/systemd/private"),
@@ -78,6 +78,9 @@ fn answer(mut from: impl Read) -> io::Result<Values> {
             let (all, _): (HashMap<String, Value<'_>>, _) =
                 body.deserialize().map_err(io::Error::other)?;
             let texts = |value: Value<'_>| match value {
+                Value::Array(items) if *items.element_signature() == Signature::U8 => {
+                    vec![items.iter().map(text).collect()]
+                }
                 Value::Array(items) => items.iter().map(text).collect(),
                 value => vec![text(&value)],
             };
@@ -98,6 +101,7 @@ fn text(value: &Value<'_>) -> String {
         Value::U64(u64::MAX) => "infinity".to_owned(),
         Value::U64(number) => number.to_string(),
         Value::U32(number) => number.to_string(),
+        Value::U8(byte) => format!("{byte:02x}"),
         Value::Str(text) => text.as_str().to_owned(),
         Value::Array(items) => joined(items.inner()),
         Value::Structure(parts) => joined(parts.fields()),
@@ -115,6 +119,7 @@ mod tests {
         let properties = HashMap::from([
             ("ExecStart", Value::from(vec![command])),
             ("Delegate", false.into()),
+            ("InvocationID", vec![1_u8, 0xfe].into()),
             ("KillSignal", 15.into()),
             ("RuntimeMaxUSec", u64::MAX.into()),
             ("RestrictFileSystems", (false, Vec::<&str>::new()).into()),
@@ -128,6 +133,7 @@ mod tests {
         let expected = [
             "no",
             "/bin/sh sh -c a\nDelegate=yes\n",
+            "01fe",
             "15",
             "",
             "infinity",

@@ -57,12 +57,15 @@ fn only_reboots(job: &Program) -> bool {
     })
 }
 
-/// Whether an administrator has started a service that nothing would start again. A static unit of a package is started on demand.
-fn is_started_by_hand(file: &UnitFile) -> bool {
+/// Whether an administrator or a timer of his has started a service that the boot would not start again. A static unit of a package is
+/// started on demand.
+fn is_started_by_hand(file: &UnitFile, is_old: bool) -> bool {
     file.show().is_ok_and(|shown| {
+        let is_timed =
+            is_old && !shown.is_packaged() && shown.get("TriggeredBy").contains(".timer");
         (!shown.is_packaged() || shown.get("UnitFileState") == "disabled")
             && shown.get("BusName").is_empty()
-            && !file.starts_by_itself(&shown, 3)
+            && (is_timed || !file.starts_by_itself(&shown, 3))
     })
 }
 
@@ -71,15 +74,15 @@ fn loss(units: &Path, job: &Program, transient: &BTreeSet<String>) -> Option<Str
     let Some(service) = &job.service else {
         return Some("only the jobs of people are kept".to_owned());
     };
-    let unit = service.unit();
+    let (unit, is_old) = (service.unit(), Stat::of(job.pid)?.age() > CHORE);
     let is_job = MULTIPLEXERS.contains(&job.comm.as_str())
         || match unit {
             _ if is_on_demand(unit) => false,
             _ if transient.contains(unit) => true,
             _ if service.user.is_some() => false,
             "atd.service" => true,
-            "cron.service" | "ssh.service" => Stat::of(job.pid)?.age() > CHORE && !is_idle(job.pid),
-            _ => is_started_by_hand(&UnitFile::new(units, service)),
+            "cron.service" | "ssh.service" => is_old && !is_idle(job.pid),
+            _ => is_started_by_hand(&UnitFile::new(units, service), is_old),
         };
     is_job.then(|| match service.user {
         Some(_) => format!("it runs in {unit}, and no service of session.slice is kept"),
