@@ -397,10 +397,13 @@ pub(crate) fn resume(socket: &Path, a: &Resume) -> Result<ExitCode, Fail> {
     if !a.parked {
         return one(a.image.clone());
     }
-    let parked = all_images(socket)?
+    let mut parked = all_images(socket)?;
+    parked.retain(|image| image.kind == "parked");
+    // In the order of their starts, so that a server comes before its clients.
+    parked.sort_by_key(|image| image.pid);
+    let failures = parked
         .into_iter()
-        .filter(|image| image.kind == "parked");
-    let failures = parked.filter_map(|image| one(Some(image.id)).err());
+        .filter_map(|image| one(Some(image.id)).err());
     Ok(failures.fold(ExitCode::SUCCESS, |_, fail| {
         fail.report(a.start.show.output == Output::Json)
     }))
