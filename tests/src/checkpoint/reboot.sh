@@ -483,6 +483,8 @@ count_once() {
 
 # Each that does not run must have an image.
 continue_counters() {
+    # The stub of a resume that was cut off has the PID until the module gives up its arrival.
+    soon bash -c '! pgrep -f ^ssi-stub'
     ssictl resume --parked || true
     for name in "${COUNTERS[@]}"; do kill -0 "$(pid "$name")" 2>/dev/null || ssictl restart "$(pid "$name")"; done
     soon remove_images

@@ -81,7 +81,7 @@ transient_units() {
     soon outlasts_park early
     touch $all/late.service.d
     systemd-run -q --unit late --uid 1000 sleep infinity
-    soon has_problem 'may stop transient services'
+    soon has_problem 'may stop services'
     rm $all/late.service.d
     soon outlasts_park late
     soon is_well
@@ -120,7 +120,7 @@ inhibited() {
     start job 'exec sleep infinity'
     systemd-run -q --unit upgrade systemd-inhibit --what=shutdown --who=upgrade sleep infinity
     soon bash -c 'systemd-inhibit --list | grep -q ^upgrade'
-    refused inhibit systemctl reboot
+    refused 'Call to Reboot failed' systemctl reboot
     ssictl reboot --dry-run | grep 'would be refused now, .*inhibits shutdowns (upgrade'
     refused 'nothing has happened, because process' ssictl reboot --accept losses
     lacks "^ *$(pid job)" ssictl checkpoint ls

@@ -169,7 +169,7 @@ mount_late() {
     until ((${last:-0} >= parked)); do last=$(sh -c 'echo $$'); done
     ((last > parked))
     start meanwhile 'exec sleep infinity'
-    refused 'store of images' ssictl reboot --dry-run
+    ssictl reboot --dry-run | grep 'would end: .*the store of images'
     ssictl drain --park | grep 'stays: the store of images'
     test -z "$(find "$IMAGES" -name head)"
     mount --bind $OTHER_DISK "$IMAGES"
