@@ -18,7 +18,7 @@ use super::records::Summary;
 use crate::base::next_kernel;
 use crate::migration::cgroups::place::must_shed_none;
 use crate::migration::plan::counters::number;
-use crate::transport::messages::checkpoint::Head;
+use crate::transport::messages::checkpoint::{Head, Purpose};
 
 /// The code of a failed rehearsal.
 const WOULD_NOT_RESUME: &str = "would-not-resume";
@@ -79,6 +79,20 @@ impl Candidate<'_> {
         task_of(path).is_some_and(|id| self.summary.ids.contains(&id))
     }
 
+    /// Refuses the park of a program that works in the directory of another's process, which the boot takes away.
+    fn must_outlast_boot(self) -> Result<()> {
+        let is_lost = |path: &&Vec<u8>| task_of(path).is_some_and(|id| id > 1) && !self.makes(path);
+        let counts = self.head.purpose() == Purpose::Parked && !self.summary.openers.has_sandbox;
+        match self.summary.cwds.iter().find(is_lost).filter(|_| counts) {
+            Some(path) => {
+                let path = String::from_utf8_lossy(path);
+                let text = format!("its working directory {path} ends with the boot: leave it");
+                Err(declined(WOULD_NOT_RESUME, text))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Looks for the working and the open directories, except those that the program does without.
     pub(super) fn must_find_directories(
         self,
@@ -106,7 +120,8 @@ impl Images {
             .and_then(|()| Ok(must_shed_none(cgroups)?))
             .and_then(|()| image.admit(at))
             .and_then(|_| files::rehearsal::must_fit(view, image.detail, image.summary))
-            .and_then(|()| image.must_find_directories(view, |_| false));
+            .and_then(|()| image.must_find_directories(view, |_| false))
+            .and_then(|()| image.must_outlast_boot());
         view.trust(checked.map_err(|e| match e.0 {
             Failure::Unavailable(_) => e,
             why => declined(WOULD_NOT_RESUME, format!("it would not resume: {why}")),

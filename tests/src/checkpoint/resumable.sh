@@ -60,7 +60,7 @@ case_kernel() {
     end_all
 }
 
-# A job works in /proc: in the directory of a process that has ended, or in its own.
+# A job works in /proc: in the directory of a process that has ended, in its own, or in that of a daemon.
 case_proc() {
     job gone
     refused 'would not resume' user ssictl suspend --dry-run "$(pid gone)"
@@ -70,6 +70,9 @@ case_proc() {
     user ssictl suspend "$(pid own)"
     user ssictl resume "$(pid own)"
     holds own
+    start visitor "cd /proc/$(pgrep -xo ssid) && exec sleep infinity"
+    soon grep -qx sleep "/proc/$(pid visitor)/comm"
+    ssictl reboot --dry-run | grep 'ends with the boot'
     end_all
 }
 
