@@ -18,6 +18,7 @@ pub(super) fn tests() -> Vec<Test> {
         Test::new(format!("store-{name}"), move |c| sweeping(c, steps))
     };
     let all = [
+        of("removed", "removed_together; end_all"),
         of("ended", "ended_program; end_all"),
         of("filling", "filling_disk; end_all"),
         of("full", "full_disk; end_all"),

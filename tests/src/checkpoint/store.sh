@@ -37,6 +37,16 @@ resume_and_kill() {
     kill -KILL "$(pid old)"
 }
 
+# One command names a parked program, and then the image of its files.
+removed_together() {
+    user touch /tmp/mine
+    start plain 'exec sleep infinity'
+    park
+    ssictl checkpoint rm "$(pid plain)" "$(ssictl checkpoint ls | awk '$1 ~ /^0-/ { print $1 }')"
+    lacks '^ *[0-9]' ssictl checkpoint ls
+    rm /tmp/mine
+}
+
 # The disk has room for a running program only without the image of one that was resumed and killed.
 ended_program() {
     resume_and_kill

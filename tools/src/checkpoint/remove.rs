@@ -34,7 +34,10 @@ pub(super) fn remove(socket: &Path, a: &Remove) -> Result<(), Fail> {
             return Err(Fail::said("nothing was deleted", ""));
         }
     }
-    for image in a.image.iter().cloned() {
+    // An image of files has the PID 0. It would go with the last of its programs, and then be missed.
+    let mut images = a.image.clone();
+    images.sort_by_key(|image| !image.starts_with("0-"));
+    for image in images {
         let done = format!("{} is deleted", printable(&image));
         call(socket, "RemoveImage", &RemoveImageParameters { image })?;
         if asks {
