@@ -33,8 +33,9 @@ pub(super) fn tests() -> Vec<Test> {
 
 /// A program that is parked later rewrites a file that an earlier one has open.
 fn heartbeat(cluster: &Cluster) -> Result<()> {
+    // The machine returns from a snapshot, so its uptime begins before the power cut. The write has to be older than that.
     let park = "echo 1 | user tee $LOGS/beat; start reader \"exec sleep infinity <$LOGS/beat\"
-        park; echo 2 >$LOGS/beat; sync";
+        park; echo 2 >$LOGS/beat; touch -d '-2 min' $LOGS/beat; sync";
     sh(cluster, N1, park)?;
     boot(cluster, N1)?;
     sh(
