@@ -227,6 +227,8 @@ dead_disk() {
     echo infinity >/srv/spin-up
     systemctl start --no-block /nofail
     timeout 85 ssid --shut-gate
+    # A systemd that is too busy to answer does not end the wait.
+    unshare -m sh -c 'mount --bind /bin/true /usr/bin/systemctl; timeout 15 ssid --shut-gate; test $? = 124'
     rm $RECORD
     systemctl restart ssid
     refused '/nofail is not mounted' ssictl status

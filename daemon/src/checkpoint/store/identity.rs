@@ -91,20 +91,20 @@ impl Seen {
         self.directory != now.directory || is_same_disk || is_same_store
     }
 
-    /// The properties of the mount units that would cover this directory, and are not mounted.
-    fn missing_mounts(&self) -> Vec<String> {
+    /// The properties of the mount units that would cover this directory, and are not mounted. `None` if systemd is too busy to answer.
+    fn missing_mounts(&self) -> Option<Vec<String>> {
         let real = resolved(Path::new(&self.directory), MAX_LINKS);
         let mut below = Vec::from_iter(real.ancestors().filter_map(Path::to_str));
         below.retain(|path| path.len() > self.mount.len());
         if below.is_empty() || !Path::new("/run/systemd/system").exists() {
-            return Vec::new();
+            return Some(Vec::new());
         }
         let show = ["5", "systemctl", "show", "-pLoadState,Where,Job,After"];
-        let text = command::output(show.into_iter().chain(below)).unwrap_or_default();
+        let text = command::output(show.into_iter().chain(below)).ok()?;
         let text = String::from_utf8_lossy(&text);
         let units = text.split("\n\n");
         let known = units.filter(|unit| property(unit, "LoadState=") == "loaded");
-        known.map(str::to_owned).collect()
+        (!text.is_empty()).then(|| known.map(str::to_owned).collect())
     }
 }
 
@@ -123,8 +123,11 @@ fn recognize(records: &Path, directory: &Path, will_write: bool) -> io::Result<(
     };
     if last.as_ref() != Some(&now) {
         // A store that was copied to a new disk has left its identity below the mount point.
-        if let Some(unit) = now.missing_mounts().first() {
+        let units = now.missing_mounts();
+        if let Some(unit) = units.iter().flatten().next() {
             return missing(format!("{} is not mounted", property(unit, "Where=")));
+        } else if units.is_none() && last.as_ref().is_some_and(|last| last.mount != now.mount) {
+            return missing("systemd does not say whether its disk is mounted".to_owned());
         } else if last.as_ref().is_some_and(|last| !last.admits(&now)) {
             let record = record.display();
             return missing(format!(
@@ -187,7 +190,7 @@ impl Store {
         lock(&self.state).is_there
     }
 
-    /// Waits while systemd is about to mount the disk of the store. Returns whether the store is there.
+    /// Waits while systemd may be about to mount the disk of the store. Returns whether the store is there.
     pub(in crate::checkpoint) fn await_mount(&self, longest: Duration, has_network: bool) -> bool {
         let is_coming = |unit: &String| {
             !property(unit, "Job=").is_empty()
@@ -197,7 +200,10 @@ impl Store {
         while !self.is_there() {
             let now = Seen::now(&self.settings.directory);
             let waits = Instant::now() < until
-                && now.is_ok_and(|now| now.missing_mounts().iter().any(is_coming));
+                && now.is_ok_and(|now| {
+                    let units = now.missing_mounts();
+                    units.is_none_or(|units| units.iter().any(is_coming))
+                });
             if waits {
                 std::thread::sleep(Duration::from_millis(500));
             }
