@@ -28,5 +28,5 @@ fn twice(cluster: &Cluster) -> Result<()> {
     booted(cluster, N1)?;
     steps("check_first; start_by_cron")?;
     reboot(cluster, N1)?;
-    steps("check_second; end_all; report").map(drop)
+    steps("check_second; report; end_all").map(drop)
 }

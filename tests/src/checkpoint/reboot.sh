@@ -56,7 +56,7 @@ end_all() {
 }
 
 remove_images() {
-    ssictl checkpoint ls | awk 'NR > 1 { print $1 }' | xargs -r ssictl checkpoint rm
+    ssictl checkpoint ls | awk '$1 ~ /^[0-9]/ { print $1 }' | xargs -r ssictl checkpoint rm
     lacks '^ *[0-9]' ssictl checkpoint ls
 }
 
