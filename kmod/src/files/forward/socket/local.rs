@@ -14,11 +14,14 @@ use crate::sys::net::proxy::{ForwardedSocket, ProxySocket};
 use crate::sys::net::socket::{abi, descriptor_to_name, Sock};
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall;
-use crate::sys::task::cwd;
+use crate::sys::task::{cwd, sleep_ms};
 
 /// The length of the address of a unix socket without its path.
 const FAMILY_BYTES: usize = 2;
 const S_ISVTX: u32 = 0o1000;
+/// For how long the survey before a move may refer to a file of a running process. That looks like a duplicate.
+const SURVEY_MS: u32 = 2000;
+const LOOK_MS: u32 = 10;
 
 /// Whether the caller owns the socket with this address on this node, or the directory for a new one. What a stranger has put there,
 /// it would not have found at home.
@@ -62,9 +65,15 @@ fn replace(fd: u32, identity: usize) -> Option<()> {
         return None;
     }
     socket.get_facts(&mut facts);
-    let new = Sock::create_unix(socket.kind(), &facts).ok()?;
-    new.set_flags(old.flags(), flag::NONBLOCK);
-    old.give_way(fd, new).then_some(())
+    for _ in 0..SURVEY_MS / LOOK_MS {
+        let new = Sock::create_unix(socket.kind(), &facts).ok()?;
+        new.set_flags(old.flags(), flag::NONBLOCK);
+        if old.give_way(fd, new) {
+            return Some(());
+        }
+        sleep_ms(LOOK_MS);
+    }
+    None
 }
 
 /// Has the caller repeat its bind(2) or connect(2) on this node, if the home has not found a path that is the caller's here.
