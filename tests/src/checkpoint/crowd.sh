@@ -66,11 +66,6 @@ end_all() {
     rm -rf $NOTES /tmp/crowd-*
 }
 
-remove_images() {
-    ssictl checkpoint ls | awk '$1 ~ /^[0-9]/ { print $1 }' | xargs -r ssictl checkpoint rm
-    lacks '^ *[0-9]' ssictl checkpoint ls
-}
-
 many() {
     start_many 24
     ssictl drain --park | tee /dev/stderr | grep -c 'is parked' | grep -x 24

@@ -161,5 +161,5 @@ end_all() {
     systemctl daemon-reload
     systemctl start cron
     systemctl reset-failed
-    ssictl checkpoint ls | awk '$1 ~ /^[0-9]/ { print $1 }' | xargs -r ssictl checkpoint rm
+    remove_images
 }

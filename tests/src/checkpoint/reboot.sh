@@ -55,11 +55,6 @@ end_all() {
     rm -rf $LOGS /var/tmp/reboot.{lock,busy}
 }
 
-remove_images() {
-    ssictl checkpoint ls | awk '$1 ~ /^[0-9]/ { print $1 }' | xargs -r ssictl checkpoint rm
-    lacks '^ *[0-9]' ssictl checkpoint ls
-}
-
 connect_outside() {
     ip netns add outside
     ip link add inner type veth peer outer netns outside

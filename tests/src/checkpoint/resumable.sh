@@ -20,24 +20,24 @@ groups_of() { grep -E '^(Gid|Groups):' "/proc/$(pid "$1")/status" | xargs; }
 
 # Groups from a unit or from before a usermod stay. Only those go that the account loses while the program is stored.
 case_groups() {
-    useradd -u 2003 -U -G audio cara
-    setpriv --reuid 2003 --regid 33 --groups 29,44 setsid -f sh -c "echo \$\$ >$LOGS/unit.pid; exec sleep infinity" </dev/null &>/dev/null
-    start old 'exec sleep infinity' 2003
+    useradd -u 2903 -U -G audio cara
+    setpriv --reuid 2903 --regid 33 --groups 29,44 setsid -f sh -c "echo \$\$ >$LOGS/unit.pid; exec sleep infinity" </dev/null &>/dev/null
+    start old 'exec sleep infinity' 2903
     usermod -g users cara
     park
     ssictl resume --parked
     test "$(groups_of unit)" = 'Gid: 33 33 33 33 Groups: 29 44'
-    test "$(groups_of old)" = 'Gid: 2003 2003 2003 2003 Groups:'
+    test "$(groups_of old)" = 'Gid: 2903 2903 2903 2903 Groups:'
     # She would get a group back that she lacks.
-    refused 'would not resume' setpriv --reuid 2003 --regid 100 --clear-groups ssictl suspend "$(pid old)"
+    refused 'would not resume' setpriv --reuid 2903 --regid 100 --clear-groups ssictl suspend "$(pid old)"
     ssictl suspend "$(pid old)"
-    refused 'not in group 2003' setpriv --reuid 2003 --regid 100 --clear-groups ssictl resume "$(pid old)"
+    refused 'not in group 2903' setpriv --reuid 2903 --regid 100 --clear-groups ssictl resume "$(pid old)"
     ssictl resume "$(pid old)"
     ssictl suspend "$(pid unit)"
     gpasswd -d cara audio
     ssictl resume "$(pid unit)"
     test "$(groups_of unit)" = 'Gid: 33 33 33 33 Groups: 44'
-    pkill -KILL -u 2003
+    pkill -KILL -u 2903
     end_all
     soon userdel cara
     groupdel cara || true

@@ -20,6 +20,10 @@ const SHELL: &str = r#"set -e; cd /; trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 refused() { local said; if said=$("${@:2}" 2>&1) || [[ $said != *$1* ]]; then echo "${*:2}: $said" >&2; return 1; fi; }
 lacks() { local said; said=$("${@:2}" 2>&1) && ! grep -qE -- "$1" <<<"$said" || { echo "${*:2}: $said" >&2; return 1; }; }
 user() { setpriv --reuid 1000 --regid 1000 --clear-groups "$@"; }
+remove_images() {
+    ssictl checkpoint ls | awk '$1 ~ /^[0-9]/ { print $1 }' | xargs -r ssictl checkpoint rm
+    lacks '^ *[0-9]' ssictl checkpoint ls
+}
 "#;
 
 /// Runs a script, all of whose commands must succeed.
