@@ -9,6 +9,7 @@
 #include <linux/filelock.h>
 #include <linux/fprobe.h>
 #include <linux/fs.h>
+#include <linux/fileattr.h>
 #include <linux/fs_context.h>
 #include <linux/ipc_namespace.h>
 #include <linux/jhash.h>
@@ -22,6 +23,7 @@
 #include <linux/pseudo_fs.h>
 #include <linux/sched/signal.h>
 #include <linux/statfs.h>
+#include <linux/time_namespace.h>
 #include <linux/tty.h>
 #include <linux/unistd.h>
 #include <linux/vmalloc.h>

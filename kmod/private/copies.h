@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
 /*
  * Copies of structs that the kernel defines in C files, with the kernel's names and types. `check` compares them with the kernel.
- * A struct in a private header needs no copy: #include <../net/unix/af_unix.h>.
+ * If only some fields of a struct are used, it needs no copy: see `fields` in `list`.
  */
 #ifndef SSI_COPIES_H
 #define SSI_COPIES_H
@@ -86,18 +86,6 @@ struct eventpoll {
 	wait_queue_head_t wq, poll_wait;
 	struct list_head rdllist;
 	spinlock_t lock;
-};
-
-struct epitem {
-	struct rb_node rbn;
-	struct list_head rdllink;
-	struct epitem *ovflist_next;
-	struct epoll_key ffd;
-	struct eppoll_entry *pwqlist;
-	struct eventpoll *ep;
-	struct hlist_node fllink;
-	struct wakeup_source *ws;
-	struct epoll_event event;
 };
 
 /* ---- fs/timerfd.c ---- */

@@ -1,25 +1,34 @@
 # SPDX-License-Identifier: GPL-2.0-only
 """Reads the types, prototypes and symbols of a kernel from its boot image and its modules."""
 
-import os
 import re
 import struct
 import subprocess
 import sys
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 BTF_HEADER = struct.Struct("<4s5I")
-SOURCE = Path(os.environ.get("LINUX_SOURCE", "/usr/src/linux"))
+EXTRACT = Path(sys.argv[0]).absolute().parent.parent / "layer/linux/scripts/extract-vmlinux"
 # By the ending of a module, the command that prints it.
 UNPACK = {".xz": ["xz", "-dc"], ".zst": ["zstd", "-dc"], ".gz": ["gzip", "-dc"], ".ko": ["cat"]}
+
+
+class Member(NamedTuple):
+    declaration: str
+    # Its offset and its size.
+    bit: int
+    bits: int
 
 
 class Layout(NamedTuple):
     size: int
     # By name: the declaration with its offset and size.
     fields: dict[str, str]
+    members: dict[str, Member]
 
 
 def run(*command: str | Path) -> bytes:
@@ -27,6 +36,16 @@ def run(*command: str | Path) -> bytes:
     if done.returncode:
         sys.exit(f"{' '.join(map(str, command))} failed: {done.stderr[-1000:].decode(errors='replace')}")
     return done.stdout
+
+
+@contextmanager
+def scratch_directory() -> Iterator[Path]:
+    """The Python of the build root lacks what tempfile needs."""
+    path = Path(run("mktemp", "-d").decode().strip())
+    try:
+        yield path
+    finally:
+        run("rm", "-r", path)
 
 
 def tidy(declaration: str) -> str:
@@ -43,11 +62,14 @@ def layouts(file: Path, *options: str) -> dict[str, Layout]:
     text = run("pahole", "--suppress_aligned_attribute", *options, file).decode()
     found = {}
     for name, body, size in re.findall(r"^struct (\w+) \{$(.*?)^\t/\* size: (\d+)", text, re.M | re.S):
-        fields = {}
+        fields, members = {}, {}
         for declaration, offset, length in re.findall(r"^\t+(.+); +/\* +(\d+(?:: *\d+)?) +(\d+) \*/", body, re.M):
             if field := re.search(r"(\w+)(?:\)\(|\[|:|$)", declaration):
                 fields[field[1]] = f"`{tidy(declaration)}` at offset {offset}, size {length}"
-        found[name] = Layout(int(size), fields)
+                byte, _, bit = offset.partition(":")
+                bits = int(declaration.rpartition(":")[2]) if bit else 8 * int(length)
+                members[field[1]] = Member(tidy(declaration).replace("[0]", "[]"), 8 * int(byte) + int(bit or 0), bits)
+        found[name] = Layout(int(size), fields, members)
     return found
 
 
@@ -72,12 +94,14 @@ def kallsyms(rodata: bytes) -> list[str]:
         for _ in range(ord("0")):
             table = rodata.rfind(b"\0", 0, table - 1) + 1
         tokens = rodata[table : table + 65536].decode("latin-1").split("\0")
+        # Older kernels align each part to 8 bytes.
+        table -= 0 if any(rodata[table - 4 : table]) else 4
         offsets = table - 8
         while offsets > 0 and any(rodata[offsets : offsets + 4]):
             offsets -= 4
         blocks, last = (table - offsets) // 4, int.from_bytes(rodata[table - 4 : table], "little")
         for start in range((offsets - last) & ~3, max(offsets - last - 65536, 0), -4):
-            count = int.from_bytes(rodata[start - 4 : start], "little")
+            count = int.from_bytes(rodata[start - 4 : start], "little") or int.from_bytes(rodata[start - 8 : start], "little")
             if (count + 255) // 256 != blocks:
                 continue
             names: list[str] = []
@@ -88,7 +112,7 @@ def kallsyms(rodata: bytes) -> list[str]:
                     length, at = length & 127 | rodata[at] << 7, at + 1
                 names.append(rodata[at : at + length].decode("latin-1").translate(tokens))
                 at += length
-            if len(names) == count and 0 <= offsets - at < 4:
+            if len(names) == count and 0 <= offsets - at < 8:
                 return names
     sys.exit("the boot image has no symbols of a known format: compare kmod/private/kernel.py with scripts/kallsyms.c")
 
@@ -104,19 +128,33 @@ class Binary:
         self.prototypes = {line.partition("(")[0].split()[-1]: line.rstrip(";") for line in text.splitlines() if line}
 
 
-def btf_of(elf: Path, scratch: Path) -> bytes:
-    return section(elf, ".BTF", scratch) or sys.exit(f"{elf.name} has no BTF, so the modules cannot be checked against it")
+def btf_file(elf: Path, base: Path | None, scratch: Path) -> Path:
+    """Writes the BTF of the kernel, or that of a module behind the kernel's."""
+    own = section(elf, ".BTF", scratch) or sys.exit(f"{elf.name} has no BTF, so the modules cannot be checked against it")
+    btf = scratch / f"{elf.name}.btf"
+    btf.write_bytes(joined(base.read_bytes(), own) if base else joined(own))
+    return btf
 
 
-def read_image(image: Path, scratch: Path) -> Binary:
-    elf, btf = scratch / "vmlinux", scratch / "vmlinux.btf"
-    elf.write_bytes(run("sh", SOURCE / "scripts/extract-vmlinux", image))
-    btf.write_bytes(joined(btf_of(elf, scratch)))
-    return Binary(btf, kallsyms(section(elf, ".rodata", scratch)))
+def extract(kernel: Path, scratch: Path) -> Path:
+    """Writes the ELF file of the kernel whose modules are in this directory."""
+    elf, image = scratch / "vmlinux", kernel / "vmlinuz"
+    elf.write_bytes(run("sh", EXTRACT, image if image.exists() else f"/boot/vmlinuz-{kernel.name}"))
+    return elf
 
 
-def read_module(packed: Path, base: Binary, scratch: Path) -> Binary:
-    elf, btf = scratch / packed.stem, scratch / f"{packed.stem}.btf"
+def unpack(kernel: Path, module: str, scratch: Path) -> Path | None:
+    """Writes the ELF file of one of its modules."""
+    if not (packed := next(kernel.rglob(f"{module}.ko*"), None)):
+        return None
+    elf = scratch / f"{module}.ko"
     elf.write_bytes(run(*UNPACK[packed.suffix], packed))
-    btf.write_bytes(joined(base.btf.read_bytes(), btf_of(elf, scratch)))
-    return Binary(btf, ["".join(line.split()[-2:]) for line in run("nm", elf).decode().splitlines()])
+    return elf
+
+
+def read_image(elf: Path, scratch: Path) -> Binary:
+    return Binary(btf_file(elf, None, scratch), kallsyms(section(elf, ".rodata", scratch)))
+
+
+def read_module(elf: Path, base: Binary, scratch: Path) -> Binary:
+    return Binary(btf_file(elf, base.btf, scratch), ["".join(line.split()[-2:]) for line in run("nm", elf).decode().splitlines()])

@@ -175,7 +175,7 @@ static const struct inode_operations link_iops = {
 /* ---- Entries. ---- */
 
 /* Also called in path walks under RCU. */
-static int revalidate(struct inode *dir, const struct qstr *name, struct dentry *dentry, unsigned int flags)
+static int revalidate(SSI_REVALIDATE(dentry, flags))
 {
 	struct inode *inode = d_inode_rcu(dentry);
 	struct ssi_view_owner o;

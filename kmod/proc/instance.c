@@ -117,9 +117,9 @@ static void forget_relations(struct dentry *process)
 }
 
 /* The entry of a process that this kernel has is valid as long as the process is shown from here. */
-static int here_revalidate(struct inode *dir, const struct qstr *name, struct dentry *dentry, unsigned int flags)
+static int here_revalidate(SSI_REVALIDATE(dentry, flags))
 {
-	int place = place_of(number_of(name));
+	int place = place_of(number_of(&dentry->d_name));
 
 	if (place != SSI_VIEW_HERE && place != SSI_VIEW_GUEST)
 		return 0;
@@ -128,7 +128,7 @@ static int here_revalidate(struct inode *dir, const struct qstr *name, struct de
 			return -ECHILD;
 		forget_relations(dentry);
 	}
-	return proc_process_dops->d_revalidate(dir, name, dentry, flags);
+	return proc_process_dops->d_revalidate(SSI_REVALIDATE_ARGUMENTS(dentry, flags));
 }
 
 /* Gives the functions above to the entry of a process that procfs has just made. */

@@ -8,6 +8,7 @@
 
 #include <linux/fs.h>
 #include "view.h"
+#include "sys/compat.h"
 
 /* Every call into ssi.ko is between these two. view_get() returns NULL while ssi.ko is not loaded. */
 const struct ssi_view *view_get(int *held);

@@ -3,7 +3,6 @@
 #include <linux/cred.h>
 #include <linux/module.h>
 #include <linux/proc_fs.h>
-#include <linux/sched/exec_state.h>
 #include <linux/sched/signal.h>
 #include <linux/srcu.h>
 #include <linux/threads.h>
@@ -122,7 +121,7 @@ bool may_see_here(struct super_block *sb, struct task_struct *t)
 			 from_kuid(&init_user_ns, cred->suid) },
 		.gid = { from_kgid(&init_user_ns, cred->gid), from_kgid(&init_user_ns, cred->egid),
 			 from_kgid(&init_user_ns, cred->sgid) },
-		.dumpable = READ_ONCE(rcu_dereference(t->exec_state)->dumpable) == 1,
+		.dumpable = ssi_dumpable_of(t) == 1,
 		.kthread = !!(t->flags & PF_KTHREAD),
 		.capabilities = cred->cap_permitted.val,
 	};

@@ -11,7 +11,7 @@ set -euo pipefail
 shopt -s inherit_errexit
 
 TOP=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-# The kernels for which the module is built, one of each series. The first is used where one is enough.
+# The kernels for which the module is built, one of each series, the oldest first. That one is used where one is enough.
 mapfile -t RELEASES <"$TOP/vm/release"
 # UNUM_KERNEL names a release that takes their place. Its modules are in build/chosen/, and the names of its entries in the
 # cache begin with OF_KERNEL.
@@ -52,6 +52,19 @@ mirror() {
     local site
     site=$(apt-get indextargets --format '$(SITE)' 'Origin: Debian' 'Label: Debian' 2>/dev/null | awk '/^https?:/ && !n++')
     echo "${site:-http://deb.debian.org/debian}"
+}
+
+# security_mirror - the same for Debian's security updates.
+security_mirror() {
+    local site
+    site=$(apt-get indextargets --format '$(SITE)' 'Origin: Debian' 'Label: Debian-Security' 2>/dev/null | awk '/^https?:/ && !n++')
+    echo "${site:-http://deb.debian.org/debian-security}"
+}
+
+# copy_tree ROOT COPY - copies a Debian tree. apt and dpkg replace files, so links will do outside of /var.
+copy_tree() {
+    cp -alT "$1" "$2"
+    cp -a --remove-destination "$1/var" "$2/"
 }
 
 # key_of FILE... -- WORD... - prints a hash of the contents of files and of words.

@@ -21,7 +21,6 @@ mod pr {
     pub(super) const SET_TSC: u64 = 26;
     pub(super) const SET_TIMERSLACK: u64 = 29;
     pub(super) const SET_THP_DISABLE: u64 = 41;
-    pub(super) const SET_TIMER_IDS: u64 = 77;
     pub(super) const SET_MM: u64 = 35;
     pub(super) const SET_MM_MAP: u64 = 14;
 }
@@ -125,19 +124,14 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
             push(call.with(s, joined(&[times.as_bytes()])?))?;
         }
     }
-    if p.timers.is_empty() {
-        return Ok(c);
-    }
-    push(Syscall::new(nr::PRCTL, &[pr::SET_TIMER_IDS, 1, 0, 0, 0]))?;
     for t in p.timers {
-        // struct sigevent, then the number that the timer gets.
+        // struct sigevent.
         let event = joined(&[
             &t.value.to_le_bytes(),
             &t.signo.to_le_bytes(),
             &t.notify.to_le_bytes(),
             &seen_by(leader.tid, t.tid).unwrap_or(0).to_le_bytes(),
             &[0; 44],
-            &t.id.to_le_bytes(),
         ])?;
         // Only an absolute time is exact. So a relative timer begins as a monotonic one.
         let (clock, expires_ns) = match p.realtime_offset_ns {
@@ -146,7 +140,7 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
             }
             _ => (t.clock, t.expires_ns),
         };
-        let create = Syscall::new(nr::TIMER_CREATE, &[clock.into(), s, s + 64]);
+        let create = Syscall::new(nr::TIMER_CREATE, &[clock.into(), s, s + 64, t.id.into()]);
         push(create.with(s, event))?;
         if t.is_armed != 0 {
             let times = [t.interval_ns, expires_ns].map(|ns| [ns / NS, ns % NS]);
@@ -155,7 +149,6 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
             push(set.with(s, joined(&[times.as_bytes()])?))?;
         }
     }
-    push(Syscall::new(nr::PRCTL, &[pr::SET_TIMER_IDS, 0, 0, 0, 0]))?;
     Ok(c)
 }
 

@@ -6,26 +6,22 @@ use crate::module_parameters;
 use crate::proto::id::OWN_NUMBERS;
 use crate::proto::pages::MAX_ASKED;
 use crate::proto::wire::{Versions, SPOKEN};
-use core::borrow::Borrow;
-
-/// The value of a parameter. The kernel crate returns a reference to it before Linux 7.3, and a copy since then.
-fn value(of: impl Borrow<u32>) -> u32 {
-    *of.borrow()
-}
 
 /// Maximum number of pages that one page fault requests.
 pub fn prefetch() -> u32 {
-    value(module_parameters::prefetch.value()).clamp(1, MAX_ASKED as u32)
+    module_parameters::prefetch
+        .value()
+        .clamp(1, MAX_ASKED as u32)
 }
 
 /// Whether the source of a migration sends pages before they are requested.
 pub fn push() -> bool {
-    value(module_parameters::push.value()) != 0
+    module_parameters::push.value() != 0
 }
 
 /// Whether pushed pages may be compressed.
 pub fn compress() -> bool {
-    value(module_parameters::compress.value()) != 0
+    module_parameters::compress.value() != 0
 }
 
 /// Number of TLS records in one direction after which the module asks ssid for a new socket of the link. AES-GCM allows

@@ -56,7 +56,7 @@ impl Range {
     /// # Errors
     /// Those of [`Self::claim`], but for `EEXIST`.
     pub fn take(me: NodeId) -> Result<Self> {
-        let max = pids::max();
+        let max = pids::max()?;
         if max < NUMBERS {
             pr_err!("kernel.pid_max is {}, it must be {}\n", max, NUMBERS);
             return Err(ERANGE);

@@ -384,6 +384,10 @@ impl Puppet {
                 return false;
             }
         }
+        // Not every kernel lets timer_create(2) choose the ID, so the call has it as a fourth argument.
+        if let (crate::sys::nr::TIMER_CREATE, [_, _, _, id, ..]) = (nr, args) {
+            task::later::set_next_timer(id as u32);
+        }
         task::set_mask(mask, None);
         self.inner.lock().steps += 1;
         self.inner.lock().call = (nr, args);

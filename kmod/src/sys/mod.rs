@@ -4,6 +4,7 @@
 //! the functions of its own C.
 
 mod c;
+mod compat;
 pub mod errno;
 pub mod fs;
 pub mod ipc;

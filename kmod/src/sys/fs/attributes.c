@@ -10,6 +10,7 @@
 #include <net/af_unix.h>
 #include "attributes.h"
 #include "file.h"
+#include "sys/compat.h"
 
 /* Images have these numbers. */
 static_assert(PIPE_BUF_FLAG_PACKET == 0x08 && PIPE_BUF_FLAG_CAN_MERGE == 0x10);
@@ -52,14 +53,7 @@ int ssi_own_option(struct file *f, int level, int name, u64 *value, int bytes, u
 		return put_user(sizeof(int), at + 1) ?:
 		       do_sock_getsockopt(s, true, level, name, USER_SOCKPTR(at), USER_SOCKPTR(at + 1)) ?:
 		       get_user(*(int *)value, at);
-	/* getsockopt(2) does not tell these. */
-	if (s->ops->family == PF_UNIX && name == SO_INQ)
-		*value = unix_sk(s->sk)->recvmsg_inq;
-#ifdef SO_RIGHTS_NOTRUNC
-	else if (s->ops->family == PF_UNIX && name == SO_RIGHTS_NOTRUNC)
-		*value = unix_sk(s->sk)->scm_rights_notrunc;
-#endif
-	else
+	if (s->ops->family != PF_UNIX || !ssi_unix_option(s->sk, name, value))
 		return do_sock_getsockopt(s, true, level, name, KERNEL_SOCKPTR(value), KERNEL_SOCKPTR(&bytes));
 	return 0;
 }

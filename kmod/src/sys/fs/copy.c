@@ -5,6 +5,7 @@
 #include <linux/mm_types.h>
 #include <linux/net.h>
 #include "copy.h"
+#include "sys/compat.h"
 
 /*
  * Has /proc show a new file in memory without "(deleted)". No path leads to the top directory of these files, and a tmpfs drops

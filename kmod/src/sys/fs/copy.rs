@@ -42,8 +42,7 @@ impl Held {
         let mut bytes = 0;
         // SAFETY: The reference to the ACL is ours. So is the value, which is from kmalloc() and has that many bytes.
         unsafe {
-            let value =
-                c::posix_acl_to_xattr(&raw mut c::init_user_ns, acl, &mut bytes, c::GFP_KERNEL);
+            let value = c::ssi_acl_to_xattr(acl, &mut bytes);
             c::posix_acl_release(acl);
             let value = NonNull::new(value).ok_or(ENOMEM)?;
             Ok(KVec::from_raw_parts(value.as_ptr().cast(), bytes, bytes))

@@ -47,8 +47,8 @@ impl Held {
             most,
             ..Reading::default()
         };
-        r.context.actor = Some(note);
-        r.context.count = c_int::MAX;
+        // SAFETY: This only sets fields.
+        unsafe { c::ssi_dir_context_init(&mut r.context, Some(note)) };
         loop {
             let before = r.entries;
             // SAFETY: The file is referenced, and the context is the first field.

@@ -6,6 +6,8 @@
 #include <linux/poll.h>
 #include <linux/rbtree.h>
 #include <linux/uaccess.h>
+#include "sys/compat.h"
+#include "generated/private/epitem.h"
 #include "../../../private/copies.h"
 #include "file.h"
 

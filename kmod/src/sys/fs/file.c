@@ -13,6 +13,7 @@
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include "file.h"
+#include "sys/compat.h"
 
 /* ---- Descriptors. ---- */
 

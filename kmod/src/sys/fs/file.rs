@@ -28,11 +28,10 @@ use crate::sys::c;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use core::ptr::NonNull;
-use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::sync::atomic::{atomic_store, Release};
 
-pub(in crate::sys) type RawFile = bindings::file;
+pub(in crate::sys) type RawFile = c::file;
 
 /// The properties of a file.
 #[repr(C)]
@@ -136,7 +135,7 @@ impl Held {
     /// The number of references to this open file.
     pub fn references(&self) -> usize {
         // SAFETY: The file is referenced.
-        unsafe { c::file_ref_read(&raw mut (*self.raw()).f_ref) }
+        unsafe { c::ssi_file_count(self.raw()) }
     }
 
     /// Identifies the file in comparisons.

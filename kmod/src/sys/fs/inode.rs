@@ -4,6 +4,7 @@
 
 use super::file::Held;
 use crate::sys::c;
+use crate::sys::compat;
 use crate::sys::prelude::*;
 use core::ptr::{from_ref, NonNull};
 use kernel::page::PAGE_SHIFT;
@@ -137,7 +138,7 @@ impl VfsInode {
     /// Its inode number.
     pub fn number(&self) -> u64 {
         // SAFETY: It is referenced.
-        unsafe { (*self.raw()).i_ino }
+        unsafe { compat::number_of(self.raw()) }
     }
 
     /// Whether its link count is not 0.

@@ -7,7 +7,8 @@
 #include <linux/idr.h>
 #include <linux/inotify.h>
 #include <linux/magic.h>
-#include <../fs/notify/inotify/inotify.h>
+#include "generated/private/inotify_event_info.h"
+#include "generated/private/inotify_inode_mark.h"
 #include "file.h"
 
 bool ssi_is_inotify(struct file *f)

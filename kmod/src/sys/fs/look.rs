@@ -7,6 +7,7 @@ use super::own::Own;
 use crate::image::OwnKind;
 use crate::linux::{POLLERR, POLLHUP};
 use crate::sys::c;
+use crate::sys::compat::DCACHE_NFSFS_RENAMED;
 use crate::sys::prelude::*;
 use core::ptr::null_mut;
 
@@ -43,7 +44,7 @@ impl Held {
                 links: self.links(),
                 bytes: self.cached_size(),
                 is_unlinked: c::d_unlinked(dentry) != 0,
-                is_renamed: (*dentry).d_flags & c::DCACHE_NFSFS_RENAMED != 0,
+                is_renamed: (*dentry).d_flags & DCACHE_NFSFS_RENAMED != 0,
                 is_nameless: c::ssi_is_nameless(f),
                 is_segment: c::ssi_is_cluster_memory(inode),
                 shows_segment: !c::ssi_segment_behind(f).is_null(),
@@ -188,8 +189,7 @@ impl Held {
     /// For a file that has no inode of its own. The kernel gives it such a name, and user space cannot.
     fn anonymous_kind(&self) -> Option<OwnKind> {
         // SAFETY: The file keeps its dentry, which is never renamed.
-        let name =
-            unsafe { CStr::from_char_ptr((*self.vfs_path().dentry).__bindgen_anon_1.d_name.name) };
+        let name = unsafe { CStr::from_char_ptr(c::ssi_dentry_name(self.vfs_path().dentry)) };
         match name.to_bytes() {
             b"[eventfd]" => Some(OwnKind::Event),
             b"[timerfd]" => Some(OwnKind::Timer),

@@ -8,8 +8,13 @@
 #include <linux/mount.h>
 #include <linux/nfs_fs.h>
 #include <linux/pagemap.h>
-#include <../fs/nfs/internal.h>
+#include "generated/private/nfs4_lock_state.h"
+#include "generated/private/nfs4_state.h"
 #include "nfs.h"
+
+/* From the private headers of fs/nfs/. */
+#define NFS_LOCK_LOST 1
+extern struct file_system_type nfs_fs_type, nfs4_fs_type;
 
 /* Unlike fsync(2), this leaves an error for the program to find. The second step has the server commit. */
 void ssi_write_back(struct inode *inode)

@@ -143,8 +143,8 @@ impl Held {
                 let flags = (c::O_WRONLY | c::O_APPEND | c::O_DSYNC | c::O_LARGEFILE) as c_int;
                 let (path, creds) = (c::path { mnt, dentry }, (*c::get_current()).cred);
                 let file = Self::from_result(c::dentry_open(&path, flags, creds))?;
-                // A watcher would take each close for the end of the log. Linux 7.2 does not export dentry_open_nonotify().
-                c::file_set_fsnotify_mode(file.raw(), c::FMODE_NONOTIFY);
+                // A watcher would take each close for the end of the log. Not all kernels export dentry_open_nonotify().
+                c::ssi_file_mute(file.raw());
                 Ok(file)
             };
             let file = open();

@@ -5,6 +5,7 @@
 
 use super::file::Held;
 use crate::sys::c;
+use crate::sys::compat::DCACHE_NFSFS_RENAMED;
 use crate::sys::prelude::*;
 use kernel::error::{from_err_ptr, to_result};
 
@@ -13,7 +14,7 @@ impl Held {
     pub fn is_deleted_on_nfs(&self) -> bool {
         self.is_on_nfs()
             // SAFETY: The file keeps its dentry.
-            && unsafe { (*self.vfs_path().dentry).d_flags } & c::DCACHE_NFSFS_RENAMED != 0
+            && unsafe { (*self.vfs_path().dentry).d_flags } & DCACHE_NFSFS_RENAMED != 0
     }
 
     fn unlink(&self, only_checks: bool) -> Result {

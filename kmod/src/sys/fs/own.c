@@ -8,6 +8,7 @@
 #include "copy.h"
 #include "file.h"
 #include "sys/mm/segment.h"
+#include "sys/compat.h"
 
 /* Whether this is a file that was deleted, or never had a name. A copy counts as the file that it replaces. */
 bool ssi_is_nameless(struct file *f)

@@ -5,11 +5,11 @@
 use super::file::{length, zero_ended, Held, RawFile};
 use crate::image::{EpollEntry, OwnKind, SocketEnd, MAX_QUEUED_FILES};
 use crate::sys::c;
+use crate::sys::compat;
 use crate::sys::net::message::Returned;
 use crate::sys::net::socket::Sock;
 use crate::sys::prelude::*;
 use core::ptr::{null_mut, NonNull};
-use kernel::bindings;
 use kernel::error::to_result;
 use zerocopy::IntoBytes;
 
@@ -266,7 +266,7 @@ impl Held {
     pub fn inode(&self) -> Inode {
         let inode = self.raw_inode();
         // SAFETY: The file keeps its inode.
-        let (ino, dev) = unsafe { ((*inode).i_ino, (*(*inode).i_sb).s_dev) };
+        let (ino, dev) = unsafe { (compat::number_of(inode), (*(*inode).i_sb).s_dev) };
         // SAFETY: The file is referenced.
         let is_sysv = unsafe { c::ssi_is_attached(self.raw()) };
         let ino = if is_sysv { ino | SYSV_INO } else { ino };
@@ -463,7 +463,7 @@ impl Held {
 }
 
 /// A task that does nothing, and ends when this is dropped.
-pub struct Idle(pub(in crate::sys) NonNull<bindings::task_struct>);
+pub struct Idle(pub(in crate::sys) NonNull<c::task_struct>);
 
 // SAFETY: Any task may stop it, and that needs the only reference.
 unsafe impl Send for Idle {}

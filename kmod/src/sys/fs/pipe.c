@@ -4,6 +4,7 @@
 #include <linux/highmem.h>
 #include <linux/pipe_fs_i.h>
 #include "file.h"
+#include "sys/compat.h"
 
 static struct pipe_inode_info *pipe_of(struct file *f)
 {

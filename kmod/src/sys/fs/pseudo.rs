@@ -3,6 +3,7 @@
 //! The pseudo file system of the module, which contains park areas and forwarded files.
 
 use crate::sys::c;
+use crate::sys::compat::Ino;
 use crate::sys::prelude::*;
 use core::ptr::{null_mut, NonNull};
 use kernel::error::{from_err_ptr, to_result};
@@ -26,7 +27,7 @@ static OF_DENTRY: c::dentry_operations = c::dentry_operations {
 };
 static mut MOUNT: *mut c::vfsmount = null_mut();
 
-extern "C" fn init_context(context: *mut kernel::bindings::fs_context) -> c_int {
+extern "C" fn init_context(context: *mut c::fs_context) -> c_int {
     // SAFETY: The kernel passes a new context.
     unsafe {
         let Some(pseudo) = c::init_pseudo(context.cast(), MAGIC).as_mut() else {
@@ -53,7 +54,7 @@ extern "C" fn evict(inode: *mut c::inode) {
 extern "C" fn show_name(dentry: *mut c::dentry, to: *mut c_char, room: c_int) -> *mut c_char {
     // SAFETY: The name never changes, and the buffer has this room.
     unsafe {
-        let name = CStr::from_char_ptr((*dentry).__bindgen_anon_1.d_name.name).to_bytes_with_nul();
+        let name = CStr::from_char_ptr(c::ssi_dentry_name(dentry)).to_bytes_with_nul();
         let Some(at) = (room.max(0) as usize).checked_sub(name.len()) else {
             return ENAMETOOLONG.to_ptr();
         };
@@ -102,7 +103,7 @@ pub(in crate::sys) unsafe fn inode(mode: u16) -> Result<NonNull<c::inode>> {
     unsafe {
         let new = NonNull::new(c::new_inode((*MOUNT).mnt_sb)).ok_or(ENOMEM)?;
         c::__module_get(&raw mut c::__this_module);
-        ((*new.as_ptr()).i_ino, (*new.as_ptr()).i_mode) = (c::get_next_ino().into(), mode);
+        ((*new.as_ptr()).i_ino, (*new.as_ptr()).i_mode) = (c::get_next_ino() as Ino, mode);
         c::simple_inode_init_ts(new.as_ptr());
         Ok(new)
     }

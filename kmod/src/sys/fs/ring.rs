@@ -65,7 +65,7 @@ impl<'a> PlainRing<'a> {
     pub fn state(&self) -> Result<RingState> {
         // SAFETY: The ring is locked.
         self.locked(|ctx| unsafe {
-            if has_registered(ctx) {
+            if c::ssi_ring_has_registered(ctx) {
                 return Err(EOPNOTSUPP);
             }
             if is_busy(ctx) {
@@ -104,10 +104,9 @@ impl<'a> PlainRing<'a> {
         self.locked(|ctx| unsafe {
             c::spin_lock(&raw mut (*ctx).completion_lock);
             let is_new =
-                (*ctx).nr_req_allocated == 0 && (*ctx).__bindgen_anon_3.cqe_cached.is_null();
+                c::ssi_ring_allocated(ctx) == 0 && (*ctx).__bindgen_anon_3.cqe_cached.is_null();
             if is_new {
-                (*ctx).__bindgen_anon_2.cached_sq_head = old.sq_head;
-                (*ctx).__bindgen_anon_3.cached_cq_tail = old.cq_tail;
+                c::ssi_ring_count_from(ctx, old.sq_head, old.cq_tail);
             }
             c::spin_unlock(&raw mut (*ctx).completion_lock);
             is_new.then_some(()).ok_or(EBUSY)
@@ -115,14 +114,12 @@ impl<'a> PlainRing<'a> {
     }
 
     fn page_at(&self, offset: u64) -> Option<*mut u8> {
-        // SAFETY: A plain ring cannot be resized, so these are constant.
-        let (first, second) = unsafe { (&(*self.1).ring_region, &(*self.1).sq_region) };
-        let (part, at) = match offset.checked_sub(PARTS[1]) {
-            Some(at) => (second, at as usize),
-            None => (first, offset as usize),
-        };
-        let fits = at.checked_add(PAGE)? <= part.nr_pages as usize * PAGE;
-        fits.then(|| part.ptr.cast::<u8>().wrapping_add(at))
+        let (in_entries, mut pages) = (offset.checked_sub(PARTS[1]), 0);
+        // SAFETY: A plain ring cannot be resized, so its parts are constant.
+        let part = unsafe { c::ssi_ring_part(self.1, in_entries.is_some(), &mut pages) };
+        let at = in_entries.unwrap_or(offset) as usize;
+        let fits = at.checked_add(PAGE)? <= pages.checked_mul(PAGE)?;
+        fits.then(|| part.cast::<u8>().wrapping_add(at))
     }
 
     /// Reads a page of its memory. Returns false behind the end of a part.
@@ -176,33 +173,6 @@ impl<'a> PlainRing<'a> {
     }
 }
 
-/// # Safety
-/// The ring is locked.
-unsafe fn has_registered(ctx: *mut c::io_ring_ctx) -> bool {
-    const HARMLESS: u32 = c::IO_RING_F_POLL_ACTIVATED | c::IO_RING_F_OFF_TIMEOUT_USED;
-    // SAFETY: The caller guarantees this.
-    unsafe {
-        #[cfg(CONFIG_NET_RX_BUSY_POLL)]
-        if u32::from((*ctx).napi_track_mode) != c::IO_URING_NAPI_TRACKING_INACTIVE {
-            return true;
-        }
-        let (head, sq) = (
-            &raw const (*ctx).__bindgen_anon_1,
-            &raw const (*ctx).__bindgen_anon_2,
-        );
-        let tables = [
-            (*sq).io_bl_xa.xa_head,
-            (*ctx).personalities.xa_head,
-            (*ctx).zcrx_ctxs.xa_head,
-        ];
-        (*head).int_flags & !HARMLESS != 0
-            || (*head).clockid as u32 != c::CLOCK_MONOTONIC
-            || (*sq).file_table.data.nr | (*sq).buf_table.nr | (*ctx).param_region.nr_pages != 0
-            || tables.iter().any(|first| !first.is_null())
-            || !((*head).bpf_filters.is_null() && (*ctx).bpf_ops.is_null())
-    }
-}
-
 /// Whether it has requests, or completions that have found no room.
 ///
 /// # Safety
@@ -211,7 +181,7 @@ unsafe fn is_busy(ctx: *mut c::io_ring_ctx) -> bool {
     // SAFETY: The lock also protects the list of unused requests.
     unsafe {
         let mut one = (*ctx).__bindgen_anon_2.submit_state.free_list.next;
-        let mut used = (*ctx).nr_req_allocated;
+        let mut used = c::ssi_ring_allocated(ctx);
         while !one.is_null() {
             (one, used) = ((*one).next, used.wrapping_sub(1));
             c::_cond_resched();

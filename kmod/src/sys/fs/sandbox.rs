@@ -5,6 +5,7 @@
 use super::file::{length, zero_ended, Held};
 use crate::proto::file::{Attr, MAX_PATH_BYTES};
 use crate::sys::c;
+use crate::sys::compat::Ino;
 use crate::sys::prelude::*;
 use core::ptr::{addr_eq, null_mut};
 use kernel::error::{from_err_ptr, to_result};
@@ -126,8 +127,8 @@ impl Held {
             names: KVVec::new(),
             is_whole: true,
         };
-        all.context.actor = Some(note);
-        all.context.count = c_int::MAX;
+        // SAFETY: This only sets fields.
+        unsafe { c::ssi_dir_context_init(&mut all.context, Some(note)) };
         // SAFETY: The file is referenced, and the context is the first field.
         to_result(unsafe { c::iterate_dir(open.raw(), (&raw mut all).cast()) })?;
         open.put_now();
@@ -180,7 +181,7 @@ impl Held {
         unsafe {
             let inode = self.raw_inode();
             let all = (*(*inode).i_sb).s_fs_info.cast::<c::shmem_sb_info>();
-            (*inode).i_ino = a.ino.get();
+            (*inode).i_ino = a.ino.get() as Ino;
             (*all).next_ino = (*all).next_ino.max(a.ino.get().saturating_add(1) as usize);
             (*inode).i_mode = (*inode).i_mode & !0o7777 | a.mode.get() as u16 & 0o7777;
         }
@@ -207,9 +208,9 @@ impl Held {
             c::path_put(&old);
             let before = before?;
             c::path_get(self.vfs_path());
-            c::write_seqlock(&raw mut (*own).seq);
+            c::ssi_fs_lock(own);
             let old = (&raw mut (*own).root).replace(*self.vfs_path());
-            c::write_sequnlock(&raw mut (*own).seq);
+            c::ssi_fs_unlock(own);
             c::path_put(&old);
             Ok(before)
         }

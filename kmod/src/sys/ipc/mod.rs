@@ -9,8 +9,8 @@ use super::task::TaskRef;
 use crate::image::ipc::{IpcKind, IpcObject, Semaphore, MAX_OBJECT_BYTES};
 use crate::sys::c;
 use crate::sys::prelude::*;
+use c::task_struct;
 use core::marker::PhantomData;
-use kernel::bindings::task_struct;
 use kernel::error::to_result;
 
 /// What some processes have to do with an object: struct ssi_ipc_use of the C side. All but the ID are 0 or 1.

@@ -3,9 +3,7 @@
 #ifndef SSI_ENTRY_H
 #define SSI_ENTRY_H
 
-#include <linux/migrate.h>
-#include <linux/rmap.h>
-#include <asm/pgalloc.h>
+#include "sys/compat.h"
 
 static inline struct page *ssi_pfn_page(unsigned long pfn)
 {
@@ -35,28 +33,6 @@ static inline bool ssi_share_pte(struct vm_area_struct *vma, unsigned long addr,
 	folio_get(folio);
 	percpu_counter_inc(&vma->vm_mm->rss_stat[MM_ANONPAGES]);
 	set_pte_at(vma->vm_mm, addr, pte, folio_mk_pte(folio, vma->vm_page_prot));
-	return true;
-}
-
-/* `table` is for the day on which the entry is split. */
-static inline bool ssi_share_pmd(struct vm_area_struct *vma, unsigned long addr, pmd_t *pmd, struct folio *folio, struct page *table)
-{
-	struct mm_struct *mm = vma->vm_mm;
-
-	BUILD_BUG_ON(ALLOC_SPLIT_PTLOCKS);
-	if (!atomic_inc_unless_negative(&folio->_entire_mapcount))
-		return false;
-	folio_get(folio);
-	folio_inc_large_mapcount(folio, vma);
-	percpu_counter_add(&mm->rss_stat[MM_ANONPAGES], HPAGE_PMD_NR);
-	ptlock_init(page_ptdesc(table));
-	__pagetable_ctor(page_ptdesc(table));
-	INIT_LIST_HEAD(&table->lru);
-	if (pmd_huge_pte(mm, pmd))
-		list_add(&table->lru, &pmd_huge_pte(mm, pmd)->lru);
-	pmd_huge_pte(mm, pmd) = table;
-	mm_inc_nr_ptes(mm);
-	set_pmd_at(mm, addr, pmd, folio_mk_pmd(folio, vma->vm_page_prot));
 	return true;
 }
 

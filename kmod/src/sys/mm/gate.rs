@@ -4,6 +4,7 @@
 
 use super::tmpfs::Tmpfs;
 use crate::sys::c;
+use crate::sys::compat::{Maps, NewMapping};
 use crate::sys::fs::file::{replace_fops, Held};
 use crate::sys::prelude::*;
 use crate::sys::sync::turn::TimedLock;
@@ -54,6 +55,17 @@ macro_rules! gated {
     }};
 }
 
+impl Maps for Gate {
+    unsafe fn map(new: NewMapping) -> Result<c_int> {
+        let (_hold, gate) = (Hold::new(), GATE.as_ref().ok_or(ENODEV)?);
+        // SAFETY: The kernel keeps the file, which is of a tmpfs.
+        unsafe {
+            gate.pass((*new.file).f_inode, true)?;
+            new.pass_to(gate.file)
+        }
+    }
+}
+
 impl Gate {
     fn new(
         file: &'static c::file_operations,
@@ -65,8 +77,6 @@ impl Gate {
             owner: &raw mut c::__this_module,
             open: gated!(file.open(inode: *mut c::inode, f: File) -> c_int,
                 |gate| gate.pass(inode, true).map(|()| replace_fops(f, gate.file))),
-            mmap_prepare: gated!(file.mmap_prepare(area: *mut c::vm_area_desc) -> c_int,
-                |gate| gate.pass((*(*area).file).f_inode, true)),
             get_unmapped_area: gated!(file.get_unmapped_area(f: File, at: usize, len: usize, page: usize, flags: usize) -> usize,
                 |gate| gate.pass((*f).f_inode, true)),
             llseek: gated!(file.llseek(f: File, offset: i64, whence: c_int) -> i64,
@@ -76,7 +86,7 @@ impl Gate {
             // splice(2) to the file comes here, too.
             write_iter: gated!(file.write_iter(call: *mut c::kiocb, from: *mut c::iov_iter) -> isize,
                 |gate| gate.pass_io((*(*call).ki_filp).f_inode, (*call).ki_flags)),
-            splice_read: gated!(file.splice_read(f: File, at: *mut i64, to: *mut kernel::bindings::pipe_inode_info, len: usize, flags: u32) -> isize,
+            splice_read: gated!(file.splice_read(f: File, at: *mut i64, to: *mut c::pipe_inode_info, len: usize, flags: u32) -> isize,
                 |gate| gate.pass((*f).f_inode, true)),
             // MADV_REMOVE comes here, too.
             fallocate: gated!(file.fallocate(f: File, mode: c_int, offset: i64, len: i64) -> isize,
@@ -91,7 +101,7 @@ impl Gate {
         Self {
             file,
             inode,
-            gated_file,
+            gated_file: NewMapping::handled_by::<Self>(gated_file),
             gated_inode,
             wait,
         }
@@ -119,7 +129,7 @@ impl Gate {
         // SAFETY: The inode is kept. Its tables are statics of the kernel or of this module.
         let (file, inode) = unsafe { (&**c::ssi_inode_fops(raw), &*(*raw).i_op) };
         let is_known = file.open.is_some()
-            && file.mmap_prepare.is_some()
+            && NewMapping::is_handled_by(file)
             && file.read_iter.is_some()
             && file.read.is_none()
             && file.write.is_none()

@@ -20,6 +20,9 @@ use core::sync::atomic::{fence, AtomicU64, Ordering::SeqCst};
 
 const _: () = assert!(c::HPAGE_PMD_SIZE as u64 == HUGE_BYTES);
 
+/// Whether the kernel takes huge pages in this way.
+pub const INSERTS_HUGE: bool = c::MIGRATE_PFN_COMPOUND != 0;
+
 /// The NUMA node of this machine that stands for one of the source.
 fn local_node(node: Option<u32>) -> c_int {
     // SAFETY: The numbers are below the kernel's limit.
@@ -147,14 +150,14 @@ impl<'a> Inserter<'a> {
         unsafe {
             NewPage::of(match (*area).vm_policy.is_null() {
                 true => c::__folio_alloc_noprof(flags, 0, local_node(node), ptr::null_mut()),
-                false => c::vma_alloc_folio_noprof(flags, 0, area, addr as usize),
+                false => c::ssi_vma_alloc_page(flags, area, addr as usize),
             })
         }
     }
 
     /// Whether a fault would get a huge page here, by the settings of machine, process and mapping.
     pub fn admits_huge(&mut self, addr: u64, known: &HugeCgroup) -> bool {
-        if !self.area.holds(addr, HUGE_BYTES) || !self.area.is_hole(addr) {
+        if !INSERTS_HUGE || !self.area.holds(addr, HUGE_BYTES) || !self.area.is_hole(addr) {
             return false;
         }
         // SAFETY: The memory is locked, the address is in the mapping, and each cgroup is referenced.

@@ -3,8 +3,6 @@
 #include <linux/file.h>
 #include <linux/fs.h>
 #include <linux/hash.h>
-#include <linux/swap.h>	/* leafops.h of Linux 7.2 does not include it */
-#include <linux/leafops.h>
 #include <linux/magic.h>
 #include <linux/mm.h>
 #include <linux/slab.h>
@@ -12,6 +10,7 @@
 #include "segment.h"
 #include "sys/fs/copy.h"
 #include "sys/fs/file.h"
+#include "sys/compat.h"
 
 /*
  * The first page from `addr` on that is a guard page (MADV_GUARD_INSTALL), or with `guard` false, the first that is

@@ -11,6 +11,7 @@ use super::vma::{AreaMut, MmapGuard, VmArea};
 use super::weak::{current_key, WeakMemory};
 use super::{PAGE, PAGE64};
 use crate::sys::c;
+use crate::sys::compat;
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{Entry, Handler, OnDemand, Probe, Switch, User, Users};
 use crate::sys::probe::trace;
@@ -235,22 +236,42 @@ unsafe fn dumping<P: Provider>(call: &mut Entry) {
     unsafe extern "C" fn instead<P: Provider>(addr: usize, locked: *mut c_int) -> *mut c::page {
         let (mut page, flags) = (ptr::null_mut(), c::FOLL_FORCE | c::FOLL_DUMP);
         let Ok(_hold) = Hold::new() else { return page };
-        // SAFETY: The caller has locked its memory, in which `dumping` has found such a mapping.
+        // SAFETY: The caller's memory is locked: by the caller if it passes `locked`, and else here.
         unsafe {
             let mm = (*c::get_current()).mm;
-            let area = VmArea::from_raw(c::vma_lookup(mm, addr));
-            P::dumps(Missing(area), addr as u64);
+            if locked.is_null() && c::mmap_read_lock_killable(mm) != 0 {
+                return page;
+            }
+            if let Some(area) = missing_at(addr) {
+                P::dumps(area, addr as u64);
+            }
             c::get_user_pages_remote(mm, addr, 1, flags, &mut page, locked);
+            if locked.is_null() {
+                c::mmap_read_unlock(mm);
+            }
         }
         page
     }
-    // SAFETY: The second argument says whether the caller's memory is locked. The rest is as in `faulting`.
+    /// # Safety
+    /// The caller's memory is locked as long as the result is used.
+    unsafe fn missing_at<'a>(addr: usize) -> Option<Missing<'a>> {
+        // SAFETY: The caller guarantees this.
+        unsafe {
+            let area = ptr::NonNull::new(c::vma_lookup((*c::get_current()).mm, addr))?;
+            Some(Missing(VmArea::from_raw(area.as_ptr()))).filter(|area| area.lacks_pages())
+        }
+    }
+    // SAFETY: A second argument says whether the caller's memory is locked. The rest is as in `faulting`.
     unsafe {
-        if *call.pointer::<c_int>(1) != 0 {
-            let area = c::vma_lookup((*c::get_current()).mm, call.argument(0));
-            if !area.is_null() && VmArea::from_raw(area).lacks_pages() {
-                call.divert(instead::<P> as *const ());
+        let is_meant = match compat::DUMPS_TELL_LOCK {
+            true => *call.pointer::<c_int>(1) != 0 && missing_at(call.argument(0)).is_some(),
+            false => {
+                call.set_argument(1, 0);
+                P::serves(current_key())
             }
+        };
+        if is_meant {
+            call.divert(instead::<P> as *const ());
         }
     }
 }

@@ -28,10 +28,10 @@ pub mod weak;
 
 use crate::image::MAX_MAPPINGS;
 use crate::sys::c;
+use crate::sys::compat;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
-use kernel::bindings;
 use kernel::error::{from_err_ptr, to_result};
 
 /// Size of a page.
@@ -93,7 +93,7 @@ impl Vma {
 
 pub use crate::proto::uapi::FileMark;
 
-type RawMm = bindings::mm_struct;
+type RawMm = c::mm_struct;
 
 /// A reference to the memory of a process. Its pages stay even when its last task ends.
 pub struct Memory(NonNull<RawMm>);
@@ -185,7 +185,7 @@ impl Memory {
             let text = CStr::from_char_ptr(text.map_err(|_| ENOENT)?);
             path.extend_from_slice(text.to_bytes(), GFP_KERNEL)?;
             let (major, minor) = split_device((*(*inode).i_sb).s_dev);
-            Ok((path, (major, minor, (*inode).i_ino)))
+            Ok((path, (major, minor, compat::number_of(inode))))
         }
     }
 
@@ -280,7 +280,7 @@ pub fn append_page(to: &mut KVVec<u8>, data: &[u8]) -> Result {
 /// A page of data. Clones share it. Its contents never change: mappings get it read-only, or get a
 /// copy.
 #[derive(PartialEq, Eq)]
-pub struct DataPage(pub(super) NonNull<bindings::page>);
+pub struct DataPage(pub(super) NonNull<c::page>);
 
 // SAFETY: Any task may use a page and release references to it.
 unsafe impl Send for DataPage {}
@@ -328,7 +328,7 @@ impl DataPage {
     }
 
     /// The raw page, together with the reference.
-    pub(super) fn into_raw(self) -> *mut bindings::page {
+    pub(super) fn into_raw(self) -> *mut c::page {
         core::mem::ManuallyDrop::new(self).0.as_ptr()
     }
 }

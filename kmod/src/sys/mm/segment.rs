@@ -10,6 +10,7 @@ pub use room::{free_pages, limit_pages};
 
 use crate::dsm::wire::{Attributes, ID_BITS, MAX_BYTES};
 use crate::sys::c;
+use crate::sys::compat::Ino;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::inode::VfsInode;
 use crate::sys::prelude::*;
@@ -158,7 +159,7 @@ pub(in crate::sys) unsafe fn iget(
 ) -> Result<*mut c::inode> {
     // SAFETY: That superblock has the tables. Nobody else uses a new inode until it is unlocked.
     unsafe {
-        let inode = c::iget_locked(sb, a.id.get());
+        let inode = c::iget_locked(sb, a.id.get() as Ino);
         if inode.is_null() {
             return Err(ENOMEM);
         }

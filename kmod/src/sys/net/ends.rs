@@ -289,26 +289,20 @@ impl Drop for Connection {
 impl Connection {
     /// Looks for one in the node's own network.
     pub fn find(ends: Ends) -> Option<Self> {
-        let (net, device) = (&raw const c::init_net, c::LOOPBACK_IFINDEX as c_int);
+        let (net, device) = (&raw mut c::init_net, c::LOOPBACK_IFINDEX as c_int);
         let (port, peer_port) = (ends.local_port, ends.peer_port.to_be());
         let [local, peer]: [[u32; 4]; 2] = zerocopy::transmute!([ends.local, ends.peer]);
         let _rcu = rcu::read_lock();
         // SAFETY: The addresses have the layout of `in6_addr`. The new reference is ours.
         let found = unsafe {
-            match Ipv6Addr::from(ends.local).to_ipv4_mapped() {
-                Some(_) => {
-                    c::__inet_lookup_established(net, peer[3], peer_port, local[3], port, device, 0)
-                }
-                None => c::__inet6_lookup_established(
-                    net,
-                    peer.as_ptr().cast(),
-                    peer_port,
-                    local.as_ptr().cast(),
-                    port,
-                    device,
-                    0,
-                ),
-            }
+            c::ssi_tcp_lookup(
+                net,
+                peer.as_ptr().cast(),
+                peer_port,
+                local.as_ptr().cast(),
+                port,
+                device,
+            )
         };
         NonNull::new(found).map(Self)
     }

@@ -83,11 +83,7 @@ static int make_directory(char *path, const struct ssi_listener *l)
 	*end = '/';
 	if (IS_ERR(new))
 		return PTR_ERR(new);
-	r = security_path_mkdir(&above, new, mode);
-	if (!r) {
-		new = vfs_mkdir(mnt_idmap(above.mnt), d_inode(above.dentry), new, mode, NULL);
-		r = PTR_ERR_OR_ZERO(new);
-	}
+	r = security_path_mkdir(&above, new, mode) ?: ssi_mkdir(&above, &new, mode);
 	end_creating_path(&above, new);
 	return r;
 }

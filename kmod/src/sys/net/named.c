@@ -2,7 +2,6 @@
 /* Unix sockets that have a name but no connection, and datagram sockets that send to one with a name. */
 #include <net/af_unix.h>
 #include <net/scm.h>
-#include <../net/unix/af_unix.h>
 #include "socket.h"
 #include "sys/fs/file.h"
 

@@ -8,6 +8,7 @@ use super::socket::{blank, into_file, Sock};
 use super::timeout::{with_waiter, Sleep};
 use crate::proto::file::{Attr, SocketFacts, SocketOp, MAX_NAME_BYTES};
 use crate::sys::c;
+use crate::sys::compat::{Ino, SocketAddress};
 use crate::sys::fs::file::{show_node, Forwarded, Held, Table};
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall;
@@ -136,7 +137,7 @@ impl ProxySocket {
         unsafe {
             let inode = c::SOCK_INODE(self.socket);
             (*self.sk()).sk_protocol = protocol as u16;
-            (*inode).i_ino = a.ino.get();
+            (*inode).i_ino = a.ino.get() as Ino;
             (*inode).i_mode = (c::S_IFSOCK | (a.mode.get() & 0o7777)) as u16;
             c::i_uid_write(inode, a.uid.get());
             c::i_gid_write(inode, a.gid.get());
@@ -378,8 +379,8 @@ macro_rules! operations {
 }
 
 operations! {
-    bind(name: *mut c::sockaddr_unsized, length: c_int) => bind(bytes(name, length as usize));
-    connect(name: *mut c::sockaddr_unsized, length: c_int, flags: c_int)
+    bind(name: *mut SocketAddress, length: c_int) => bind(bytes(name, length as usize));
+    connect(name: *mut SocketAddress, length: c_int, flags: c_int)
         => connect(bytes(name, length as usize), is_nonblocking(flags));
     // The kernel has given `new` the operations of the listener. `A` is this struct without its fields.
     accept<A>(new: Raw, arg: *mut A)

@@ -28,7 +28,7 @@ void ssi_sock_get_facts(struct sock *sk, struct ssi_socket_facts *f)
 	PLAIN_FACTS(GET);
 	f->linger = sk->sk_lingertime / HZ;
 	f->reuse = sk->sk_reuse | sk->sk_reuseport << 4;
-	f->accepts = sk->sk_scm_recv_flags;
+	f->accepts = ssi_accepts(sk);
 	f->cookie = atomic64_read(&sk->sk_cookie);
 	f->sums = sk->sk_no_check_tx;
 	f->locks = sk->sk_userlocks & SOCK_BUF_LOCK_MASK;
@@ -47,7 +47,7 @@ void ssi_sock_set_facts(struct sock *sk, const struct ssi_socket_facts *f)
 	WRITE_ONCE(sk->sk_lingertime, (unsigned long)(u32)f->linger * HZ);
 	sk->sk_reuse = f->reuse & 15;
 	sk->sk_reuseport = f->reuse >> 4 & 1;
-	sk->sk_scm_recv_flags = f->accepts;
+	ssi_accepts_set(sk, f->accepts);
 	if (f->cookie)
 		atomic64_set(&sk->sk_cookie, f->cookie);
 	sk->sk_no_check_tx = f->sums;
@@ -106,7 +106,7 @@ int ssi_sock_leave_cgroup(struct socket *sock)
 		memcg = sk->sk_memcg;
 		sk->sk_memcg = NULL;
 		/* Users whose connections fill the memory for TCP must not stall a link either. */
-		sk->sk_bypass_prot_mem = 1;
+		ssi_sock_bypass_tcp_mem(sk);
 	}
 	release_sock(sk);
 	if (memcg)

@@ -7,7 +7,6 @@
 #include <linux/pid_namespace.h>
 #include <net/af_unix.h>
 #include <net/scm.h>
-#include <../net/unix/af_unix.h>
 #include "network.h"
 #include "socket.h"
 #include "sys/fs/file.h"
@@ -27,7 +26,7 @@ static bool is_plain(struct sock *sk)
 /* Whether credentials wait in the socket. Then it stays where it is, and so do they. */
 static bool has_credentials(struct sock *sk)
 {
-	const bool wants_more = sk->sk_scm_credentials || sk->sk_scm_security || sk->sk_scm_pidfd;
+	const bool wants_more = ssi_accepts(sk) & (SSI_ACCEPTS_CREDENTIALS | SSI_ACCEPTS_SECURITY | SSI_ACCEPTS_PIDFD);
 
 	return wants_more && !skb_queue_empty_lockless(&sk->sk_receive_queue);
 }
@@ -149,7 +148,7 @@ void ssi_socket_get(struct file *f, struct ssi_socket_end *e)
 		.sndbuf = sk->sk_sndbuf,
 		.rcvbuf = sk->sk_rcvbuf,
 		.locks = sk->sk_userlocks,
-		.accepts = sk->sk_scm_recv_flags,
+		.accepts = ssi_accepts(sk),
 		.rcvlowat = sk->sk_rcvlowat,
 		.peek_off = sk->sk_peek_off,
 		.rcvtimeo_ms = ssi_ms_of(sk->sk_rcvtimeo),
@@ -171,8 +170,7 @@ static struct pid *pid_without_task(u32 nr)
 	refcount_set(&pid->count, 1);
 	spin_lock_init(&pid->lock);
 	init_waitqueue_head(&pid->wait_pidfd);
-	/* PIDFS_PID_DEAD of fs/pidfs.c. With it, SO_PEERPIDFD fails, and gives no pidfd that says that the peer has ended. */
-	pid->attr = ERR_PTR(-ESRCH);
+	ssi_pid_mark_dead(pid);
 	pid->numbers[0].nr = nr;
 	pid->numbers[0].ns = get_pid_ns(&init_pid_ns);
 	return pid;
@@ -220,7 +218,7 @@ int ssi_socket_set(struct file *f, const struct ssi_socket_end *e)
 	WRITE_ONCE(sk->sk_sndbuf, clamp_t(int, e->sndbuf, SOCK_MIN_SNDBUF, SSI_SOCKET_BYTES));
 	WRITE_ONCE(sk->sk_rcvbuf, clamp_t(int, e->rcvbuf, SOCK_MIN_RCVBUF, SSI_SOCKET_BYTES));
 	sk->sk_userlocks |= e->locks & (SOCK_SNDBUF_LOCK | SOCK_RCVBUF_LOCK);
-	sk->sk_scm_recv_flags = e->accepts;
+	ssi_accepts_set(sk, e->accepts);
 	WRITE_ONCE(sk->sk_rcvlowat, max_t(int, e->rcvlowat, 1));
 	WRITE_ONCE(sk->sk_peek_off, max(e->peek_off, -1));
 	WRITE_ONCE(sk->sk_rcvtimeo, ssi_timeout_of(e->rcvtimeo_ms));

@@ -10,7 +10,7 @@
 #include <net/tcp.h>
 #include <uapi/linux/mptcp.h>
 #include <asm/ioctls.h>
-#include "generated/shared.h"
+#include "sys/compat.h"
 
 #define SSI_SOCK_BYTES MAX(sizeof(struct tcp6_sock), sizeof(struct unix_sock))
 #define SSI_IFREQ_BYTES sizeof(struct ifreq)
@@ -20,6 +20,9 @@
 			  BIT(SOCK_RCVTSTAMP) | BIT(SOCK_RCVTSTAMPNS) | BIT(SOCK_TSTAMP_NEW) | BIT(SOCK_DBG) | \
 			  BIT(SOCK_LOCALROUTE) | BIT(SOCK_RCVMARK) | BIT(SOCK_RCVPRIORITY) | BIT(SOCK_RXQ_OVFL) | \
 			  BIT(SOCK_WIFI_STATUS) | BIT(SOCK_NOFCS) | BIT(SOCK_SELECT_ERR_QUEUE) | BIT(SOCK_FILTER_LOCKED))
+
+/* Images have these bits, so they must be the same in all kernels. */
+static_assert(SSI_SOCKET_FLAGS == 0x1c7a3c5c);
 
 /* How much waits in a unix socket. */
 struct ssi_queue_size {

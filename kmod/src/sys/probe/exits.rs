@@ -2,8 +2,8 @@
 
 //! The end of tasks, and of their programs.
 
-use super::function::{OnDemand, Switch};
-use super::trace::{Grace, Probe};
+use super::function::{Entry, Handler, OnDemand, Probe, Switch};
+use super::trace::{self, Grace};
 use crate::sys::c;
 use crate::sys::prelude::*;
 use core::sync::atomic::{AtomicPtr, Ordering::Relaxed};
@@ -16,7 +16,7 @@ pub trait Exits {
     fn executed();
 }
 
-static PROBES: OnDemand<([Probe; 2], Grace)> = OnDemand::new();
+static PROBES: OnDemand<(Probe, trace::Probe, Grace)> = OnDemand::new();
 /// Ends what [`watch`] begins.
 pub static SWITCH: &dyn Switch = &PROBES;
 static HANDLERS: [AtomicPtr<()>; 2] = [const { AtomicPtr::new(core::ptr::null_mut()) }; 2];
@@ -30,23 +30,32 @@ pub fn init<T: Exits>() {
 /// From now on, the module is told when tasks and their programs end.
 ///
 /// # Errors
-/// `ENOENT` when this kernel lacks the tracepoints; `ENODEV`, `ENOMEM`.
+/// `ENOENT` when this kernel lacks the function or the tracepoint; `ENODEV`, `ENOMEM`.
 pub fn watch() -> Result {
     let [exits, executed] = HANDLERS.each_ref().map(|handler| handler.load(Relaxed));
     if exits.is_null() || executed.is_null() {
         return Err(ENODEV);
     }
-    // SAFETY: The functions have the arguments of these tracepoints.
+    // SAFETY: `init` has stored handlers that suit these.
     PROBES.open(|| unsafe {
         let grace = Grace;
-        let exit = Probe::on(c"sched_process_exit", exits)?;
-        Ok(([exit, Probe::on(c"sched_process_exec", executed)?], grace))
+        // In Linux 6.12, the tracepoint of exits comes when the memory is gone, and does not say whether the thread is the last.
+        let exit = Probe::all(
+            [c"taskstats_exit"],
+            core::mem::transmute::<*mut (), Handler>(exits),
+        )?;
+        Ok((
+            exit,
+            trace::Probe::on(c"sched_process_exec", executed)?,
+            grace,
+        ))
     })
 }
 
 /// The task may be ending because there is no free memory. It is about to release its own, so it may use the kernel's reserves.
 /// Without a report of its end, its parent on another node would wait for ever.
-extern "C" fn exits<T: Exits>(_: *mut c_void, _: *mut c::task_struct, is_last: bool) {
+fn exits<T: Exits>(call: &mut Entry) {
+    let is_last = call.argument(1) as c_int != 0;
     // SAFETY: This sets a flag of the caller, and restores it.
     unsafe {
         let flags = c::memalloc_noreclaim_save();

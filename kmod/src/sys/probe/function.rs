@@ -3,6 +3,7 @@
 //! Probes on functions of the kernel. Their handlers run with preemption off.
 
 use crate::sys::c;
+use crate::sys::compat;
 use crate::sys::prelude::*;
 use crate::sys::sync::alarm::Alarm;
 use crate::sys::sync::single::Initialised;
@@ -56,7 +57,8 @@ impl Entry {
 
     /// The address of the function, if it is one that the kernel calls by a pointer. Such a one begins with `endbr64`.
     pub(in crate::sys) fn function(&self) -> usize {
-        self.ip - if cfg!(CONFIG_X86_KERNEL_IBT) { 4 } else { 0 }
+        self.ip
+            .wrapping_sub(if cfg!(CONFIG_X86_KERNEL_IBT) { 4 } else { 0 })
     }
 
     /// Replaces an argument.
@@ -86,12 +88,12 @@ impl Entry {
 #[repr(C)]
 struct Registered {
     fprobe: Opaque<c::fprobe>,
-    /// One for all functions, or one for each in the order of their names, in which the kernel keeps their addresses.
-    handlers: KVec<Handler>,
+    /// The place of each probe, and its handler.
+    handlers: KVec<(usize, Handler)>,
     on_return: Option<ReturnHandler>,
 }
 
-/// The addresses of names, and of their functions. The kernel finds several functions by reading all of its symbols.
+/// The addresses of names, and the places of their probes. To find one takes a grace period.
 static KNOWN: [[AtomicUsize; 2]; 256] = [const { [const { AtomicUsize::new(0) }; 2] }; 256];
 
 fn known_address(name: &'static CStr) -> Option<usize> {
@@ -111,6 +113,24 @@ fn remember(name: &'static CStr, address: usize) {
             key.store(name.as_char_ptr() as usize, SeqCst);
         }
     }
+}
+
+fn places_of(names: &[&'static CStr]) -> Result<KVec<usize>> {
+    let (mut symbols, mut places) = (KVec::new(), KVec::new());
+    for name in names {
+        symbols.push(name.as_char_ptr(), GFP_KERNEL)?;
+        places.push(known_address(name).unwrap_or(0), GFP_KERNEL)?;
+    }
+    if places.contains(&0) {
+        // SAFETY: The names end with zero, and there is room for each place.
+        to_result(unsafe {
+            c::ssi_probe_places(symbols.as_ptr(), places.as_mut_ptr(), names.len() as c_int)
+        })?;
+        for (name, place) in names.iter().zip(&places) {
+            remember(name, *place);
+        }
+    }
+    Ok(places)
 }
 
 /// A registered fprobe. Each one takes some 20 ms to add and remove, however many functions it has. The drop waits for its handlers.
@@ -133,13 +153,7 @@ impl Probe {
         functions: &[(&'static CStr, Handler)],
         on_return: Option<ReturnHandler>,
     ) -> Result<Self> {
-        let mut handlers = KVec::new();
-        let rank = |name: &CStr| functions.iter().filter(|other| other.0 < name).count();
-        for k in 0..functions.len() {
-            let (_, handler) = functions.iter().find(|f| rank(f.0) == k).ok_or(EINVAL)?;
-            handlers.push(*handler, GFP_KERNEL)?;
-        }
-        Self::register(&mut functions.iter().map(|f| f.0), handlers, on_return)
+        Self::register(&mut functions.iter().copied(), on_return)
     }
 
     /// Like [`Probe::new`], with one handler for all functions.
@@ -150,26 +164,21 @@ impl Probe {
         names: impl IntoIterator<Item = &'static CStr>,
         handler: Handler,
     ) -> Result<Self> {
-        Self::register(
-            &mut names.into_iter(),
-            KVec::from_elem(handler, 1, GFP_KERNEL)?,
-            None,
-        )
+        Self::register(&mut names.into_iter().map(|name| (name, handler)), None)
     }
 
     fn register(
-        names: &mut dyn Iterator<Item = &'static CStr>,
-        handlers: KVec<Handler>,
+        functions: &mut dyn Iterator<Item = (&'static CStr, Handler)>,
         on_return: Option<ReturnHandler>,
     ) -> Result<Self> {
-        let (mut sorted, mut symbols, mut addresses) = (KVec::new(), KVec::new(), KVec::new());
-        for name in names {
-            sorted.push(name, GFP_KERNEL)?;
+        let (mut names, mut handlers) = (KVec::new(), KVec::new());
+        for (name, handler) in functions {
+            names.push(name, GFP_KERNEL)?;
+            handlers.push((0, handler), GFP_KERNEL)?;
         }
-        sorted.sort_unstable();
-        for name in &sorted {
-            symbols.push(name.as_char_ptr(), GFP_KERNEL)?;
-            addresses.extend_from_slice(known_address(name).as_slice(), GFP_KERNEL)?;
+        let mut places = places_of(&names)?;
+        for (handler, place) in handlers.iter_mut().zip(&places) {
+            handler.0 = *place;
         }
         // SAFETY: All its fields may be zero.
         let mut fprobe: c::fprobe = unsafe { core::mem::zeroed() };
@@ -177,6 +186,7 @@ impl Probe {
         if on_return.is_some() {
             fprobe.exit_handler = Some(returned);
             fprobe.entry_data_size = size_of::<Kept>();
+            compat::reserve_returns(&mut fprobe);
         }
         let fprobe = Opaque::new(fprobe);
         let new = KBox::new(
@@ -187,19 +197,10 @@ impl Probe {
             },
             GFP_KERNEL,
         )?;
-        // SAFETY: The names end with zero. The probe stays in its place until it is unregistered. Its list is followed by a node
-        // for each name, in their order.
-        unsafe {
-            let (fprobe, count) = (new.fprobe.get(), symbols.len() as c_int);
-            to_result(match addresses.len() == symbols.len() {
-                true => c::register_fprobe_ips(fprobe, addresses.as_mut_ptr(), count),
-                false => c::register_fprobe_syms(fprobe, symbols.as_mut_ptr(), count),
-            })?;
-            let list: *mut c::fprobe_hlist = (*fprobe).hlist_array;
-            for (k, name) in sorted.iter().enumerate() {
-                remember(name, (*(*list).array.as_ptr().add(k)).addr);
-            }
-        }
+        // SAFETY: The probe stays in its place until it is unregistered.
+        to_result(unsafe {
+            c::register_fprobe_ips(new.fprobe.get(), places.as_mut_ptr(), places.len() as c_int)
+        })?;
         NonNull::new(KBox::into_raw(new)).map(Self).ok_or(ENOMEM)
     }
 }
@@ -220,7 +221,7 @@ unsafe extern "C" fn entered(
     fprobe: *mut c::fprobe,
     ip: c_ulong,
     _caller: c_ulong,
-    regs: *mut c::ftrace_regs,
+    regs: *mut compat::ProbeRegisters,
     data: *mut c_void,
 ) -> c_int {
     // SAFETY: The fprobe is the first field of a `Registered`, whose creator vouches for the handlers. With a handler for the
@@ -232,11 +233,7 @@ unsafe extern "C" fn entered(
             ip,
             kept: None,
         };
-        let index = match this.handlers.len() {
-            1 => 0,
-            _ => c::ssi_probe_index(fprobe, ip),
-        };
-        if let Some(handler) = this.handlers.get(index) {
+        if let Some((_, handler)) = this.handlers.iter().find(|(place, _)| *place == ip) {
             handler(&mut entry);
         }
         let Some(kept) = entry
@@ -256,7 +253,7 @@ unsafe extern "C" fn returned(
     fprobe: *mut c::fprobe,
     _ip: c_ulong,
     _caller: c_ulong,
-    _regs: *mut c::ftrace_regs,
+    _regs: *mut compat::ProbeRegisters,
     data: *mut c_void,
 ) {
     // SAFETY: As in `entered`, which has written the data.

@@ -59,7 +59,7 @@ unsafe extern "C" fn hashed<O: Observer>(
     // SAFETY: The arguments were saved, and the first one is a key that the caller keeps. It is only changed before a wait, while no
     // other task knows it.
     unsafe {
-        let key = (*regs.cast::<c::__arch_ftrace_regs>()).regs.di as *mut c::futex_key;
+        let key = (*regs.cast::<c::pt_regs>()).di as *mut c::futex_key;
         let shared = (*key).shared;
         if shared.offset & c::FUT_OFF_INODE == 0 || shared.i_seq & !ID_BITS != FUTEX_MARK {
             return;
@@ -81,7 +81,7 @@ unsafe extern "C" fn operates<O: Observer>(
     regs: *mut c::ftrace_regs,
 ) {
     // SAFETY: The arguments were saved. The sixth comes from the program, so it may have any value.
-    let code = unsafe { &mut (*regs.cast::<c::__arch_ftrace_regs>()).regs.r9 };
+    let code = unsafe { &mut (*regs.cast::<c::pt_regs>()).r9 };
     if let Some(other) = O::operates(*code as u32) {
         *code = other as usize;
     }
@@ -205,7 +205,7 @@ pub fn change(address: u64, operation: u32, operand: i32) -> Result<i32> {
 /// The C library notes a robust mutex in the caller's list before it waits. Nothing else tells such a word from a number.
 pub fn is_robust(address: u64) -> bool {
     // SAFETY: Only the caller changes this field.
-    let list = unsafe { (*task::current()).futex.robust_list as u64 };
+    let list = unsafe { *c::ssi_robust_list() as u64 };
     let is_noted = |[_, offset, pending]: [u64; 3]| (pending & !3).wrapping_add(offset) == address;
     list != 0 && syscall::peek(list).is_some_and(is_noted)
 }

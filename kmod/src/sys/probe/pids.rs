@@ -5,6 +5,7 @@
 use super::function::{Entry, OnDemand, Probe, Switch};
 use super::trace;
 use crate::sys::c;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::sync::single::{Claim, Single};
 use crate::sys::sync::turn::{TimedLock, Turn};
@@ -20,9 +21,6 @@ static END: Atomic<u32> = Atomic::new(0);
 /// next node. Not all of them are in the range of this node. So while this permits one more, that range and its margin have free
 /// PIDs: as many as the margin has, at least.
 static MOST: Atomic<u32> = Atomic::new(0);
-/// A namespace without PIDs. If alloc_pid() gets it in place of the caller's, it fails with `EAGAIN`, as when no PID is free.
-static EMPTY: Atomic<usize> = Atomic::new(0);
-static IS_EMPTY_USED: Atomic<bool> = Atomic::new(false);
 
 const MARKS: usize = 4096;
 /// Tasks that chose the PID of their last child themselves, by a hash of the task.
@@ -38,7 +36,7 @@ pub type Born = fn(u32, bool);
 
 /// Keeps new PIDs in a range until it is dropped.
 pub struct Steering {
-    probes: Option<(trace::Probe, trace::Grace, Probe)>,
+    _probes: (trace::Probe, trace::Grace, Probe),
     _claim: Claim,
 }
 
@@ -51,43 +49,22 @@ impl Steering {
     /// # Errors
     /// `EBUSY` when there is another one; the errors of the probes: `ENOENT` when this kernel lacks them, `ENOMEM`.
     pub fn start(first: u32, end: u32, most: u32, born: Born) -> Result<Self> {
-        let claim = STEERING.claim()?;
+        let _claim = STEERING.claim()?;
         FIRST.store(first, Relaxed);
         END.store(end, Relaxed);
         MOST.store(most, Relaxed);
-        IS_EMPTY_USED.store(false, Relaxed);
-        // SAFETY: No preconditions.
-        EMPTY.store(unsafe { c::ssi_pids_none() } as usize, Relaxed);
-        if EMPTY.load(Relaxed) == 0 {
-            return Err(ENOMEM);
-        }
-        let mut s = Self {
-            probes: None,
-            _claim: claim,
-        };
         // SAFETY: The handlers are for this function, and for this tracepoint with this data.
-        unsafe {
+        let _probes = unsafe {
             let before = Probe::all([c"alloc_pid"], allocates)?;
             let after = trace::Probe::register(
                 c"sched_process_fork",
                 forked as *const (),
                 born as *mut c_void,
             )?;
-            s.probes = Some((after, trace::Grace, before));
-        }
+            (after, trace::Grace, before)
+        };
         steer();
-        Ok(s)
-    }
-}
-
-impl Drop for Steering {
-    fn drop(&mut self) {
-        self.probes = None;
-        // A task that got it may still sleep in alloc_pid(), and nothing tells when it has left.
-        if !IS_EMPTY_USED.load(Relaxed) {
-            // SAFETY: Nobody has it, and the handler runs no more.
-            unsafe { c::kfree(EMPTY.load(Relaxed) as *const c_void) }
-        }
+        Ok(Self { _probes, _claim })
     }
 }
 
@@ -119,12 +96,14 @@ fn steer() {
 unsafe fn allocates(call: &mut Entry) {
     // SAFETY: The first argument is a namespace.
     let chosen = call.argument(2) > unsafe { c::ssi_pids_level(call.pointer(0)) };
-    // SAFETY: The empty namespace is never freed once it was used.
+    /// What alloc_pid() returns when no PID is free.
+    extern "C" fn none() -> *mut c::pid {
+        EAGAIN.to_ptr()
+    }
+    // SAFETY: It has that result, and ignores the arguments. The module stays until a task sleeps.
     unsafe {
         if !chosen && c::ssi_pids_in_use() >= MOST.load(Relaxed) {
-            IS_EMPTY_USED.store(true, Relaxed);
-            call.set_argument(0, EMPTY.load(Relaxed));
-            return call.set_argument(2, 0);
+            return call.divert(none as *const ());
         }
     }
     let task = task::current() as u64;
@@ -272,10 +251,19 @@ pub fn reclaim(nr: u32) {
     unsafe { c::ssi_pids_renumber(nr, FIRST.load(Relaxed), END.load(Relaxed)) };
 }
 
-/// One more than the largest possible PID.
-pub fn max() -> u32 {
-    // SAFETY: No preconditions.
-    u32::try_from(unsafe { c::ssi_pids_max() }).unwrap_or(0)
+/// One more than the largest possible PID, by the caller's `/proc`. Not every kernel exports the variable.
+///
+/// # Errors
+/// Those of reading that file.
+pub fn max() -> Result<u32> {
+    let mut text = [0; 16];
+    let bytes = Held::open_here(b"/proc/sys/kernel/pid_max", 0)?.read(&mut text, 0)?;
+    let number = text
+        .get(..bytes)
+        .and_then(|text| core::str::from_utf8(text).ok());
+    number
+        .and_then(|text| text.trim().parse().ok())
+        .ok_or(EINVAL)
 }
 
 /// The first PID in use from `nr` on, and the name of its task, padded with zeros.

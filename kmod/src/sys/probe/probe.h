@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* Macros and flexible arrays that probes use. */
+/* Macros and structs that probes use. */
 #include <linux/anon_inodes.h>
 #include <linux/compat.h>
 #include <linux/fdtable.h>
@@ -7,6 +7,7 @@
 #include <linux/ftrace.h>
 #include <linux/futex.h>
 #include <linux/ioprio.h>
+#include <linux/kprobes.h>
 #include <linux/posix-timers.h>
 #include <linux/prctl.h>
 #include <linux/ptrace.h>
@@ -22,18 +23,29 @@ static inline struct pt_regs *ssi_user_registers(struct task_struct *t)
 	return task_pt_regs(t);
 }
 
-/* A probe takes its ftrace_regs for pt_regs. Only the arguments and the instruction pointer are valid there. */
-static_assert(offsetof(struct __arch_ftrace_regs, regs.di) == offsetof(struct pt_regs, di));
-
-/* Which of its functions a probe has met. */
-static inline size_t ssi_probe_index(struct fprobe *fp, unsigned long ip)
+/* Finds the places at which ftrace probes these functions. Returns 0, ENOENT or ENOMEM. Only a kprobe tells them in every kernel. */
+static inline int ssi_probe_places(const char *const *names, unsigned long *places, int count)
 {
-	const struct fprobe_hlist *places = READ_ONCE(fp->hlist_array);
+	struct kprobe *all __free(kvfree) = kvcalloc(count, sizeof(*all), GFP_KERNEL);
+	struct kprobe **list __free(kvfree) = kvcalloc(count, sizeof(*list), GFP_KERNEL);
+	int r;
 
-	for (int i = 0; places && i < places->size; i++)
-		if (places->array[i].addr == ip)
-			return i;
-	return SIZE_MAX;
+	if (!all || !list)
+		return -ENOMEM;
+	for (int i = 0; i < count; i++) {
+		all[i] = (struct kprobe){ .symbol_name = names[i], .flags = KPROBE_FLAG_DISABLED };
+		list[i] = all + i;
+	}
+	r = register_kprobes(list, count);
+	if (r)
+		return r == -ENOMEM ? r : -ENOENT;
+	for (int i = 0; i < count; i++) {
+		places[i] = (unsigned long)all[i].addr;
+		if (!kprobe_ftrace(all + i))
+			r = -ENOENT;
+	}
+	unregister_kprobes(list, count);
+	return r;
 }
 
 static inline bool ssi_is_compat_call(void)

@@ -26,7 +26,7 @@ pub fn pass_orders<T: Orders>() -> Result {
     PROBE.open(|| unsafe { Probe::all([c"__seccomp_filter"], filtering::<T>) })
 }
 
-extern "C" fn permit(_number: c_int, _is_repeated: bool) -> c_int {
+extern "C" fn permit() -> c_int {
     c::SSI_SECCOMP_PERMIT as c_int
 }
 
@@ -36,7 +36,7 @@ unsafe fn filtering<T: Orders>(call: &mut Entry) {
     // SAFETY: The registers are the caller's own.
     let ip = unsafe { (*syscall::registers()).ip } as u64;
     if !syscall::is_compat() && T::is_ordered(ip, syscall::number() as u64, syscall::arguments()) {
-        // SAFETY: It has the same arguments, and its result suits an int and a bool.
+        // SAFETY: It ignores the arguments, and its result suits an int and a bool.
         unsafe { call.divert(permit as *const ()) };
     }
 }

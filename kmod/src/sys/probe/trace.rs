@@ -5,14 +5,13 @@
 use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::{self, NonNull};
-use kernel::bindings;
 use kernel::error::to_result;
 
 /// A function that runs at a tracepoint until this is dropped.
 ///
 /// It may still be running on another processor after the drop: [`synchronize`] waits for that.
 pub struct Probe {
-    tracepoint: NonNull<bindings::tracepoint>,
+    tracepoint: NonNull<c::tracepoint>,
     function: *mut c_void,
     data: *mut c_void,
 }
@@ -36,9 +35,7 @@ impl Probe {
         let tracepoint = find(name).ok_or(ENOENT)?;
         let function = function.cast_mut().cast::<c_void>();
         // SAFETY: The tracepoint belongs to the kernel itself, so it stays. The caller guarantees the rest.
-        to_result(unsafe {
-            bindings::tracepoint_probe_register(tracepoint.as_ptr(), function, data)
-        })?;
+        to_result(unsafe { c::tracepoint_probe_register(tracepoint.as_ptr(), function, data) })?;
         Ok(Self {
             tracepoint,
             function,
@@ -63,11 +60,7 @@ impl Drop for Probe {
     fn drop(&mut self) {
         // SAFETY: It was registered with the same three values.
         unsafe {
-            bindings::tracepoint_probe_unregister(
-                self.tracepoint.as_ptr(),
-                self.function,
-                self.data,
-            );
+            c::tracepoint_probe_unregister(self.tracepoint.as_ptr(), self.function, self.data);
         }
     }
 }

@@ -56,7 +56,7 @@ pub trait Ring {
 ///
 /// # Safety
 /// The timer is that of an initialised [`Clock`].
-unsafe extern "C" fn due(timer: *mut c::hrtimer) -> kernel::bindings::hrtimer_restart {
+unsafe extern "C" fn due(timer: *mut c::hrtimer) -> c::hrtimer_restart {
     // SAFETY: The timer is the first field of an initialised clock.
     unsafe { c::schedule_work((*timer.cast::<Clock>()).work.get()) };
     // SAFETY: Zero is HRTIMER_NORESTART, whether the bindings have a number or a struct for it.

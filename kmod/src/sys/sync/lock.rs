@@ -4,7 +4,6 @@
 
 use crate::sys::c;
 use crate::sys::prelude::*;
-use kernel::bindings;
 use kernel::sync::lock::{Backend, Lock};
 
 /// A mutex whose owner inherits the real-time priority of the tasks that wait for it: the kernel's `rt_mutex`.
@@ -41,12 +40,12 @@ pub struct Inheriting;
 
 // SAFETY: The kernel's `rt_mutex` has one owner at a time. relock() uses lock().
 unsafe impl Backend for Inheriting {
-    type State = bindings::rt_mutex;
+    type State = c::rt_mutex;
     type GuardState = ();
 
-    unsafe fn init(ptr: *mut Self::State, name: *const c_char, key: *mut bindings::lock_class_key) {
+    unsafe fn init(ptr: *mut Self::State, name: *const c_char, key: *mut c::lock_class_key) {
         // SAFETY: The caller guarantees that `ptr` can be written, and that the others stay valid.
-        unsafe { bindings::__rt_mutex_init(ptr, name, key) }
+        unsafe { c::__rt_mutex_init(ptr, name, key) }
     }
 
     unsafe fn lock(ptr: *mut Self::State) -> Self::GuardState {
@@ -56,12 +55,12 @@ unsafe impl Backend for Inheriting {
 
     unsafe fn try_lock(ptr: *mut Self::State) -> Option<Self::GuardState> {
         // SAFETY: The caller guarantees that the lock is initialised.
-        (unsafe { bindings::rt_mutex_trylock(ptr) } != 0).then_some(())
+        (unsafe { c::rt_mutex_trylock(ptr) } != 0).then_some(())
     }
 
     unsafe fn unlock(ptr: *mut Self::State, _guard_state: &Self::GuardState) {
         // SAFETY: The caller guarantees that it owns the lock.
-        unsafe { bindings::rt_mutex_unlock(ptr) }
+        unsafe { c::rt_mutex_unlock(ptr) }
     }
 
     unsafe fn assert_is_held(ptr: *mut Self::State) {

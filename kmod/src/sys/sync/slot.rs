@@ -58,14 +58,8 @@ impl<T: Send + Sync> Slot<T> {
     pub fn take(&self) -> Option<Arc<T>> {
         let raw = NonNull::new(self.0.xchg(ptr::null_mut(), Full))?;
         // INVARIANT: The reference leaves the slot. The caller gets it only after a grace period.
-        synchronize_rcu();
+        kernel::sync::rcu::synchronize_rcu();
         // SAFETY: From into_raw() in put(), taken out once.
         Some(unsafe { Arc::from_raw(raw.as_ptr()) })
     }
-}
-
-/// Waits for an RCU grace period. The kernel crate has this function from Linux 7.3 on.
-pub(in crate::sys) fn synchronize_rcu() {
-    // SAFETY: The only precondition is that the caller may sleep.
-    unsafe { kernel::bindings::synchronize_rcu() }
 }

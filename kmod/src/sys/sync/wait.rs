@@ -108,7 +108,7 @@ impl WaitQueue {
         let mut left = kernel::time::msecs_to_jiffies(timeout_ms) as c_long;
         let entry = Opaque::<c::wait_queue_entry>::uninit();
         // SAFETY: `entry` is valid memory that stays until finish_wait().
-        unsafe { kernel::bindings::init_wait(entry.get()) };
+        unsafe { c::init_wait(entry.get()) };
         let woken = loop {
             prepare(self.head.get(), entry.get(), state as c_int);
             if ready() {

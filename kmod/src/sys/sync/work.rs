@@ -8,7 +8,6 @@ use crate::sys::c;
 use crate::sys::prelude::*;
 use core::cell::UnsafeCell;
 use core::ptr;
-use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::sync::aref::ARef;
 use kernel::sync::Arc;
@@ -17,7 +16,7 @@ use kernel::types::{NotThreadSafe, ScopeGuard};
 
 /// Maximum number of jobs that run at the same time in a queue that all users share. The kernel allows no more, and
 /// divides it among the memory nodes of the machine.
-const MAX_SHARED: c_int = 2048;
+const MAX_SHARED: c_int = c::WQ_MAX_ACTIVE as c_int;
 /// Maximum number of jobs that run at the same time in a queue of a group of users.
 const MAX_OF_GROUP: c_int = 64;
 
@@ -108,7 +107,7 @@ impl Drop for Text {
 /// # Invariants
 ///
 /// Each pointer is null, or a workqueue that is ours.
-struct Queues([*mut bindings::workqueue_struct; SHARED + 2 * GROUPS]);
+struct Queues([*mut c::workqueue_struct; SHARED + 2 * GROUPS]);
 
 // SAFETY: Workqueues have locks of their own.
 unsafe impl Send for Queues {}
@@ -137,7 +136,7 @@ impl Drop for Queues {
         for q in self.0.iter().filter(|q| !q.is_null()) {
             // SAFETY: By the invariant, it is ours. The owner of this value has made sure that nothing finds it any
             // more.
-            unsafe { bindings::destroy_workqueue(*q) };
+            unsafe { c::destroy_workqueue(*q) };
         }
     }
 }
@@ -171,13 +170,13 @@ pub fn linux_series() -> u32 {
 
 #[repr(C)]
 struct Job<F> {
-    work: bindings::work_struct,
+    work: c::work_struct,
     f: Option<F>,
 }
 
 /// # Safety
 /// Only as the work of a [`Job`].
-unsafe extern "C" fn run<F: FnOnce() + Send>(work: *mut bindings::work_struct) {
+unsafe extern "C" fn run<F: FnOnce() + Send>(work: *mut c::work_struct) {
     // SAFETY: spawn() has queued the first field of a boxed `Job<F>`, and this is its one run.
     let mut job = unsafe { KBox::from_raw(work.cast::<Job<F>>()) };
     // The job keeps its address until `f` returns. A workqueue takes another job with the same address and function for
@@ -228,7 +227,7 @@ pub fn without_io() -> impl Sized {
 pub fn sleep(ms: u32) {
     let jiffies = kernel::time::msecs_to_jiffies(ms) as c_long;
     // SAFETY: May be called wherever sleeping is allowed.
-    unsafe { bindings::schedule_timeout_idle(jiffies) };
+    unsafe { c::schedule_timeout_idle(jiffies) };
 }
 
 /// Like [`sleep`], for times that may be shorter than a tick.
@@ -241,7 +240,7 @@ pub fn sleep_us(us: u32) {
 pub fn random_nonzero() -> u64 {
     loop {
         // SAFETY: No preconditions.
-        let n = unsafe { bindings::get_random_u64() };
+        let n = unsafe { c::get_random_u64() };
         if n != 0 {
             return n;
         }

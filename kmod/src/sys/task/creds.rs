@@ -7,7 +7,6 @@ use crate::image::Creds;
 use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
-use kernel::bindings;
 
 /// Maximum number of supplementary groups that a migration carries.
 pub const MAX_GROUPS: usize = 1024;
@@ -58,7 +57,7 @@ pub fn creds() -> Result<(Creds, KVec<u32>)> {
 /// The list in which the kernel keeps the supplementary groups of a task. The children of the task, and the programs that
 /// it executes, have the same list. setgroups(2) makes another one, even if the groups are the same.
 #[derive(PartialEq, Eq)]
-pub struct GroupList(NonNull<bindings::group_info>);
+pub struct GroupList(NonNull<c::group_info>);
 
 // SAFETY: Any task may compare lists and release references to them.
 unsafe impl Send for GroupList {}

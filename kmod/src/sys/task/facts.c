@@ -14,15 +14,12 @@
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/slab.h>
-#include <linux/version.h>
 #include <asm/cpufeature.h>
-#include <asm/cpuid/api.h>
 #include <asm/fpu/xcr.h>
 #include <linux/module.h>
 #include <linux/namei.h>
-#include <../fs/mount.h>
-#include <../security/landlock/domain.h>
-#include <../security/landlock/fs.h>
+#include "generated/private/mnt_namespace.h"
+#include "generated/private/mount.h"
 #include "../../../proc/view.h"
 #include "sys/fs/file.h"
 #include "sys/net/network.h"
@@ -54,35 +51,27 @@ static bool same_rights(struct task_struct *a, struct task_struct *b)
 /* Returns the number of layers of a domain, or -1 if it has rules. `masks` may be NULL. `root` identifies the first layer. */
 int ssi_landlock_layers(const void *domain, u64 *masks, size_t *root)
 {
-	const typeof(*landlock_get_current_domain()) *d = domain;
-#if LINUX_VERSION_CODE >= KERNEL_VERSION(7, 3, 0) && defined(SSI_HAS_LAYER_CONFIG)
-	static_assert(sizeof(struct layer_config) == sizeof(struct access_masks));
-	const struct access_masks *m = (const void *)d->layers;
-	u32 rules = d->rules.num_rules;
-#elif LINUX_VERSION_CODE >= KERNEL_VERSION(7, 3, 0)
-	const struct access_masks *m = d->handled_masks;
-	u32 rules = d->rules.num_rules;
-#else
-	const struct access_masks *m = d->access_masks;
-	u32 rules = d->num_rules;
-#endif
+	const struct landlock_domain *d = domain;
 
-	/* landlock.rs relies on these. */
-	static_assert(LANDLOCK_MAX_NUM_LAYERS == 16 && sizeof(struct landlock_ruleset_attr) == 48);
-	static_assert(!offsetof(struct landlock_cred_security, domain) && sizeof(struct landlock_cred_security) == SSI_LANDLOCK_BYTES);
+	/* landlock.rs relies on this. */
+	static_assert(!offsetof(struct landlock_cred_security, domain));
 	for (struct landlock_hierarchy *h = d->hierarchy; h; h = h->parent)
 		*root = (size_t)h;
-	for (int i = 0; masks && i < d->num_layers; i++)
-		memcpy(masks + 3 * i, ((u64[]){ m[i].fs, m[i].net, m[i].scope }), 3 * sizeof(u64));
-	return rules ? -1 : d->num_layers;
+	for (int i = 0; masks && i < min(d->num_layers, SSI_LANDLOCK_LAYERS); i++) {
+		const struct access_masks m = ssi_landlock_layer(d, i);
+
+		memcpy(masks + 3 * i, ((u64[]){ m.fs, m.net, m.scope }), 3 * sizeof(u64));
+	}
+	return ssi_landlock_rules(d) ? -1 : d->num_layers;
 }
 
-u32 *ssi_landlock_rights(struct file *f, bool *is_scoped)
+/* The lower half of the rights, which has all that Landlock decides when a file is opened. */
+u16 *ssi_landlock_rights(struct file *f, bool *is_scoped)
 {
 	struct landlock_file_security *s = f->f_security;
 
 	*is_scoped = data_race(s->fown_subject.domain);
-	return &s->allowed_access;
+	return (u16 *)&s->allowed_access;
 }
 
 /*
@@ -165,24 +154,33 @@ u32 ssi_mount_flags(const void *listed, u32 *id, u64 *birth)
 u32 ssi_mount_key(struct vfsmount *mnt)
 {
 	guard(rcu)();
-	struct mnt_namespace *ns = READ_ONCE(real_mount(mnt)->mnt_ns);
+	struct mnt_namespace *ns = READ_ONCE(container_of(mnt, struct mount, mnt)->mnt_ns);
 
 	return !ns ? U32_MAX : IS_ERR(ns) || ns->user_ns == &init_user_ns ? 0 : ns->ns.inum;
 }
 
-/* Sets the keys of the namespaces of `owner`; U32_MAX for those of a third one. Returns the root of the mounts, under RCU. */
-struct vfsmount *ssi_ns_keys(struct nsproxy *p, struct user_namespace *owner, u32 *keys)
+/* Sets the keys of the namespaces of `owner`; U32_MAX for those of a third one. */
+void ssi_ns_keys(struct nsproxy *p, struct user_namespace *owner, u32 *keys)
 {
 	struct ns_common *all[] = { &p->uts_ns->ns, &p->ipc_ns->ns, &p->net_ns->ns, &p->cgroup_ns->ns, &p->mnt_ns->ns,
 				    &p->pid_ns_for_children->ns };
-	struct mount *top = p->mnt_ns->root, *next;
 
 	for (int i = 0; i < ARRAY_SIZE(all); i++)
 		if (all[i]->ops->owner(all[i]) != &init_user_ns)
 			keys[i] = all[i]->ops->owner(all[i]) == owner ? all[i]->inum : U32_MAX;
-	while ((next = READ_ONCE(top->overmount)))
-		top = next;
-	return &top->mnt;
+}
+
+/* Whether a directory is the uppermost one that is mounted on the root of a namespace. The caller holds the RCU read lock. */
+bool ssi_is_root_of(const struct nsproxy *p, const struct path *directory)
+{
+	struct mount *m = container_of(directory->mnt, struct mount, mnt), *below;
+
+	if (directory->dentry != m->mnt.mnt_root || path_is_mountpoint(directory))
+		return false;
+	for (; (below = READ_ONCE(m->mnt_parent)) != m; m = below)
+		if (READ_ONCE(m->mnt_mountpoint) != below->mnt.mnt_root)
+			return false;
+	return m == p->mnt_ns->root;
 }
 
 void ssi_task_facts(struct task_struct *t, struct ssi_facts *f, size_t landlock_bytes)
@@ -237,7 +235,7 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f, size_t landlock_
 			f->children = 1;
 		if (!same_rights(t, p))
 			f->mixed_rights = 1;
-		if (ssi_is_confined(__task_cred(p), landlock_bytes) || p->io_uring_restrict)
+		if (ssi_is_confined(__task_cred(p), landlock_bytes) || ssi_restricts_rings(p))
 			f->confined |= 1;
 		if (task_spec_ssb_disable(p) || task_spec_ib_disable(p) || test_tsk_thread_flag(p, TIF_SPEC_L1D_FLUSH))
 			f->confined |= 2;

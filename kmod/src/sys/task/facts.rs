@@ -75,10 +75,7 @@ impl TaskRef {
         // SAFETY: The task is referenced, and so is its PID. All pidfds share one dentry, which goes with the last one.
         unsafe {
             let pid = c::get_task_pid(self.as_ptr(), c::PIDTYPE_PID);
-            let has = !pid.is_null()
-                && !(&raw const (*pid).__bindgen_anon_1.stashed)
-                    .read_volatile()
-                    .is_null();
+            let has = !pid.is_null() && c::ssi_pid_is_stashed(pid);
             c::put_pid(pid);
             has
         }

@@ -12,7 +12,8 @@ impl TaskRef {
         let mut counts = Counts::default();
         // SAFETY: The task is referenced, and with it what its threads share.
         unsafe { c::ssi_counts_get(self.as_ptr(), &mut counts) };
-        let cpus = kernel::cpu::nr_cpu_ids().into();
+        // SAFETY: It is constant after the boot.
+        let cpus = unsafe { c::nr_cpu_ids }.into();
         History { counts, cpus }
     }
 

@@ -44,7 +44,10 @@ pub(super) unsafe fn overriding<T>(creds: *const c::cred, f: impl FnOnce() -> T)
     let own = unsafe { c::override_creds(creds) };
     let done = f();
     // SAFETY: This is what the call above has returned in this task.
-    unsafe { c::put_cred(c::revert_creds(own)) };
+    unsafe {
+        c::revert_creds(own);
+        c::put_cred(creds);
+    }
     done
 }
 

@@ -50,7 +50,7 @@ pub fn all(tid: u32) -> impl Iterator<Item = (u32, u32)> {
 pub fn next(tid: u32) -> Option<u32> {
     // SAFETY: See `inside`.
     inside(tid, |ns| unsafe {
-        let is_plain = (*ns).pid_max == 1 << 22
+        let is_plain = !c::ssi_pids_are_limited(ns)
             && (*ns).memfd_noexec_scope <= c::init_pid_ns.memfd_noexec_scope;
         is_plain.then(|| c::idr_get_cursor(&raw const (*ns).idr))
     })?

@@ -30,7 +30,7 @@ pub const SIGNALS: Layer = [0, 0, 2];
 /// Any use of a port.
 pub const PORTS: Layer = [0, u64::MAX, 0];
 
-const MAX_LAYERS: usize = 16;
+const MAX_LAYERS: usize = c::SSI_LANDLOCK_LAYERS as usize;
 
 /// A domain. Its addresses are only compared.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct Domain {
 pub(super) fn bytes() -> usize {
     // SAFETY: The initial task keeps its credentials. The data of each module have at least one word.
     match unsafe { (*c::init_task.cred).security.cast::<usize>().as_ref() } {
-        Some(&0) => c::SSI_LANDLOCK_BYTES as usize,
+        Some(&0) => c::SSI_LANDLOCK_BYTES,
         _ => 0,
     }
 }
@@ -160,12 +160,12 @@ impl Held {
         }
         // SAFETY: The file is referenced, and its data begin with Landlock's. The kernel only reads the rights of an open file.
         let rights = unsafe {
-            core::sync::atomic::AtomicU32::from_ptr(c::ssi_landlock_rights(
+            core::sync::atomic::AtomicU16::from_ptr(c::ssi_landlock_rights(
                 self.raw(),
                 &mut is_scoped,
             ))
         };
-        let kept = !((denied & CACHED[0]) as u32);
+        let kept = !((denied & CACHED[0]) as u16);
         let left = rights.fetch_and(kept, core::sync::atomic::Ordering::Relaxed) & kept;
         (CACHED[0] & !u64::from(left), is_scoped)
     }

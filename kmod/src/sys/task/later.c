@@ -180,8 +180,7 @@ void ssi_later_get(struct ssi_later *l)
 	l->core_filter = 1;
 	for (i = 0; i < MMF_DUMP_FILTER_BITS; i++)
 		l->core_filter += mm_flags_test(MMF_DUMP_FILTER_SHIFT + i, current->mm) << i;
-	l->no_huge_pages = mm_flags_test(MMF_DISABLE_THP_COMPLETELY, current->mm) ? 1 :
-			   mm_flags_test(MMF_DISABLE_THP_EXCEPT_ADVISED, current->mm) ? 3 : 0;
+	l->no_huge_pages = ssi_thp_disabled(current->mm);
 }
 
 /* Only what no system call can set. */
@@ -336,8 +335,8 @@ int ssi_timers_pause(struct ssi_timer *v, int max)
 			.id = t->it_id,
 			.clock = t->it_clock,
 			.notify = t->it_sigev_notify,
-			.signo = t->sigq.info.si_signo,
-			.value = (unsigned long)t->sigq.info.si_value.sival_ptr,
+			.signo = ssi_timer_signal(t)->si_signo,
+			.value = (unsigned long)ssi_timer_signal(t)->si_value.sival_ptr,
 			.tid = t->it_sigev_notify & SIGEV_THREAD_ID ? pid_nr(t->it_pid) : 0,
 			.interval_ns = ktime_to_ns(t->it_interval),
 		};
@@ -363,7 +362,7 @@ int ssi_timers_pause(struct ssi_timer *v, int max)
 	return n;
 }
 
-/* Starts those timers again that ssi_timers_pause() has stopped (POSIX_TIMER_ARMED). The others start with their signal. */
+/* Starts those timers again that ssi_timers_pause() has stopped. The others start with their signal. */
 void ssi_timers_resume(const struct ssi_timer *v, int n)
 {
 	struct k_itimer *t;
@@ -372,7 +371,7 @@ void ssi_timers_resume(const struct ssi_timer *v, int n)
 	hlist_for_each_entry(t, &current->signal->posix_timers, list) {
 		if (i >= n || v[i].id != t->it_id)
 			return;
-		if (v[i++].is_armed && t->it_status == 1 && has_hrtimer(t) && t->it_sigev_notify != SIGEV_NONE)
+		if (v[i++].is_armed && ssi_timer_is_armed(t) && has_hrtimer(t) && t->it_sigev_notify != SIGEV_NONE)
 			hrtimer_start_expires(&t->it.real.timer, HRTIMER_MODE_ABS);
 	}
 }

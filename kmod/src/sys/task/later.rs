@@ -89,6 +89,12 @@ pub fn pause_timers(has_some: bool) -> Result<KVVec<PosixTimer>> {
     Ok(v)
 }
 
+/// The next timer that the caller's process creates gets this ID, if it is free.
+pub fn set_next_timer(id: u32) {
+    // SAFETY: The caller is a user task.
+    unsafe { c::ssi_timer_set_next(id) }
+}
+
 /// Turns a new monotonic timer of the caller into one that is [`PosixTimer::RELATIVE`].
 pub fn make_relative(id: u32) {
     // SAFETY: The caller is a user task.

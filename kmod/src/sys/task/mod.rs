@@ -42,14 +42,13 @@ use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::alloc::flags::__GFP_NOWARN;
-use kernel::bindings;
 use kernel::error::to_result;
 use kernel::sync::aref::ARef;
 use kernel::sync::rcu;
 use kernel::task::Task;
 use kernel::uaccess::{UserPtr, UserSlice};
 
-type RawTask = bindings::task_struct;
+type RawTask = c::task_struct;
 
 /// When another task runs a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -120,7 +120,7 @@ unsafe fn describe(t: *mut c::task_struct, n: &mut Namespaces) -> Result<(), Obs
         let Some(owner) = describe_users(creds, n) else {
             return Err(b"a user namespace that is nested twice, has settings, or does not map just its user");
         };
-        let top = c::ssi_ns_keys(
+        c::ssi_ns_keys(
             (*t).nsproxy,
             owner,
             n.keys[Namespaces::NAMES..].as_mut_ptr(),
@@ -147,7 +147,7 @@ unsafe fn describe(t: *mut c::task_struct, n: &mut Namespaces) -> Result<(), Obs
             return Err(OTHER);
         }
         let root = (*t).fs.cast::<c::fs_struct>().as_ref().ok_or(OTHER)?.root;
-        if n.keys[Namespaces::MOUNTS] != 0 && (root.mnt, root.dentry) != (top, (*top).mnt_root) {
+        if n.keys[Namespaces::MOUNTS] != 0 && !c::ssi_is_root_of(own, &root) {
             return Err(b"another root directory than that of its sandbox");
         }
         if n.keys[Namespaces::PIDS] != 0 {

@@ -411,9 +411,9 @@ void ssi_cwd_enter(const struct path *path)
 	struct path old;
 
 	path_get(path);
-	write_seqlock(&fs->seq);
+	ssi_fs_lock(fs);
 	old = fs->pwd;
 	fs->pwd = *path;
-	write_sequnlock(&fs->seq);
+	ssi_fs_unlock(fs);
 	path_put(&old);
 }

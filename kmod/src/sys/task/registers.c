@@ -9,7 +9,6 @@
 #include <linux/sched/signal.h>
 #include <linux/sched/task_stack.h>
 #include <linux/slab.h>
-#include <asm/cpuid/api.h>
 #include <asm/fpu/types.h>
 #include <asm/fpu/xstate.h>
 #include <asm/sigframe.h>
@@ -49,10 +48,7 @@ void ssi_xstate_place(u32 feature, u32 *offset, u32 *size)
 /* Whether the caller's process has asked for permission to use AMX (ARCH_REQ_XCOMP_PERM). */
 bool ssi_may_use_amx(void)
 {
-	/* As in x86_task_fpu(), which modules cannot call. */
-	const struct fpu *fpu = (void *)current->group_leader + sizeof(struct task_struct);
-
-	return READ_ONCE(fpu->perm.__state_perm) & XFEATURE_MASK_XTILE_DATA;
+	return READ_ONCE(ssi_task_fpu(current->group_leader)->perm.__state_perm) & XFEATURE_MASK_XTILE_DATA;
 }
 
 void ssi_kvfree(void *p)
@@ -77,18 +73,12 @@ int ssi_thread_get(struct ssi_thread *t)
 	t->blocked = current->blocked.sig[0];
 	t->saved = current->saved_sigmask.sig[0];
 	t->saved_set = test_restore_sigmask();
-	t->rseq_version = current->rseq.event.has_rseq;
-	t->robust = (unsigned long)current->futex.robust_list;
+	t->robust = (unsigned long)*ssi_robust_list();
 	t->ctid = (unsigned long)current->clear_child_tid;
 	t->sas_sp = current->sas_ss_sp;
 	t->sas_size = current->sas_ss_size;
 	t->sas_flags = current->sas_ss_flags;
-	t->rseq_ptr = (unsigned long)current->rseq.usrptr;
-	t->rseq_len = current->rseq.len;
-	t->rseq_sig = current->rseq.sig;
-	t->rseq_cpu = current->rseq.ids.cpu_id;
-	t->rseq_mm_cid = current->rseq.ids.mm_cid;
-	t->rseq_node = current->rseq.ids.node_id;
+	ssi_rseq_get(t);
 	t->io_priority = current->io_context ? current->io_context->ioprio : 0;
 	t->parent_death = current->pdeath_signal;
 	t->tsc = test_thread_flag(TIF_NOTSC) ? PR_TSC_SIGSEGV : PR_TSC_ENABLE;
@@ -271,33 +261,10 @@ int ssi_frames_cut(u64 registers, u32 size)
  */
 void ssi_forget_user_memory(void)
 {
-	current->futex.robust_list = NULL;
+	*ssi_robust_list() = NULL;
 	current->clear_child_tid = NULL;
 	current->sas_ss_sp = 0;
 	current->sas_ss_size = 0;
 	current->sas_ss_flags = SS_DISABLE;
-	/* The whole state, because an update of the area may be due when the task leaves the kernel. */
-	local_irq_disable();
-	current->rseq.usrptr = NULL;
-	current->rseq.len = 0;
-	current->rseq.sig = 0;
-	current->rseq.event.all = 0;
-	local_irq_enable();
-}
-
-void ssi_rseq_set(const struct ssi_thread *t)
-{
-	local_irq_disable();
-	current->rseq.usrptr = (struct rseq __user *)t->rseq_ptr;
-	current->rseq.len = t->rseq_len;
-	current->rseq.sig = t->rseq_sig;
-	/* The kernel kills a process whose area does not contain what the kernel has written there last. */
-	current->rseq.ids.cpu_id = t->rseq_cpu;
-	current->rseq.ids.mm_cid = t->rseq_mm_cid;
-	current->rseq.ids.node_id = t->rseq_node;
-	current->rseq.event.has_rseq = t->rseq_version;
-	/* A critical section that was running is aborted, as by any preemption. */
-	current->rseq.event.user_irq = true;
-	local_irq_enable();
-	rseq_force_update();
+	ssi_rseq_forget();
 }

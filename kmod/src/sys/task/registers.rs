@@ -120,13 +120,6 @@ pub fn set_rseq(t: &ThreadState) {
 
 /// Drops only the caller's rseq area, until [`set_rseq`].
 pub fn suspend_rseq() {
-    let me = super::current();
-    // SAFETY: Only the caller's own fields, which get their values back.
-    unsafe {
-        let futexes = ((*me).futex.robust_list, (*me).clear_child_tid);
-        let stack = ((*me).sas_ss_sp, (*me).sas_ss_size, (*me).sas_ss_flags);
-        c::ssi_forget_user_memory();
-        ((*me).futex.robust_list, (*me).clear_child_tid) = futexes;
-        ((*me).sas_ss_sp, (*me).sas_ss_size, (*me).sas_ss_flags) = stack;
-    }
+    // SAFETY: Only the caller's own fields.
+    unsafe { c::ssi_rseq_forget() }
 }

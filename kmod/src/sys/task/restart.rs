@@ -9,6 +9,7 @@
 use super::{current, now_ns, TaskRef, ThreadState};
 use crate::image::RESUMED_CALL;
 use crate::sys::c;
+use crate::sys::compat::Deadline;
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{Entry, OnDemand, Probe, Switch};
 use crate::sys::probe::{pids, syscall};
@@ -63,14 +64,18 @@ fn note() -> Option<(usize, i64)> {
     // SAFETY: See block().
     let (function, futex) = unsafe { (*block().0, (*block().1).futex) };
     (function == no_restart() && futex.flags == NOTE_MARK.load(Relaxed))
-        .then_some((futex.uaddr as usize, futex.time))
+        .then_some((futex.uaddr as usize, futex.time as i64))
 }
 
 fn set_note(sp: usize, deadline: i64) {
     // SAFETY: See block().
     let (function, futex) = unsafe { (&mut *block().0, &mut (*block().1).futex) };
     *function = no_restart();
-    (futex.flags, futex.uaddr, futex.time) = (NOTE_MARK.load(Relaxed), sp as *mut u32, deadline);
+    (futex.flags, futex.uaddr, futex.time) = (
+        NOTE_MARK.load(Relaxed),
+        sp as *mut u32,
+        deadline as Deadline,
+    );
 }
 
 fn drop_note() {
@@ -278,7 +283,7 @@ pub(super) fn restart() -> (u32, [u64; 6]) {
         let (s, p, f) = (from.nanosleep, from.poll, from.futex);
         let kind = (SLEEP..=FUTEX).find(|kind| function_of(*kind) == Some(*block().0));
         let kind = kind.or(note().map(|_| TIMED_WAIT)).unwrap_or(0);
-        let (left, end) = (s.__bindgen_anon_1.rmtp, || c::timespec64_to_ns(&p.end_time));
+        let (left, end) = (s.__bindgen_anon_1.rmtp, || c::ssi_poll_end());
         let arguments = match kind {
             SLEEP => [
                 s.clockid as u64,
@@ -329,17 +334,17 @@ pub fn set_restart(kind: u32, a: &[u64; 6]) {
             SLEEP => {
                 let s = &mut to.nanosleep;
                 (s.clockid, s.type_) = (a[0] as i32, a[1] as u32);
-                (s.__bindgen_anon_1.rmtp, s.expires) = (a[2] as *mut _, a[3] as i64);
+                (s.__bindgen_anon_1.rmtp, s.expires) = (a[2] as *mut _, a[3] as Deadline);
             }
             POLL => {
                 let p = &mut to.poll;
                 (p.ufds, p.nfds, p.has_timeout) = (a[0] as *mut _, a[1] as i32, (a[2] != 0).into());
-                p.end_time = c::ns_to_timespec64(a[3] as i64);
+                c::ssi_poll_set_end(a[3] as i64);
             }
             _ => {
                 let f = &mut to.futex;
                 (f.uaddr, f.val, f.flags) = (a[0] as *mut u32, a[1] as u32, a[2] as u32);
-                (f.bitset, f.time, f.uaddr2) = (a[3] as u32, a[4] as i64, a[5] as *mut u32);
+                (f.bitset, f.time, f.uaddr2) = (a[3] as u32, a[4] as Deadline, a[5] as *mut u32);
             }
         }
     }

@@ -1,10 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
 #include <linux/audit.h>
 #include <linux/filter.h>
-#include <linux/version.h>
-
-/* What __seccomp_filter() returns for a call that may be made. */
-#define SSI_SECCOMP_PERMIT (LINUX_VERSION_CODE >= KERNEL_VERSION(7, 3, 0) ? 1 : 0)
 
 static inline const void *ssi_classic_program(const struct bpf_prog *p, size_t *bytes)
 {

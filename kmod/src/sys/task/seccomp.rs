@@ -53,8 +53,8 @@ pub fn is_filtered_and_traced() -> bool {
             return false;
         }
         let attaching = &raw mut (*(*super::current()).signal).cred_guard_mutex;
-        kernel::bindings::mutex_lock(attaching);
-        kernel::bindings::mutex_unlock(attaching);
+        c::mutex_lock(attaching);
+        c::mutex_unlock(attaching);
     }
     TaskRef::find(super::tid()).is_none_or(|me| me.facts().ptraced != 0)
 }

@@ -412,8 +412,12 @@ int ssi_waiting_get(struct task_struct *t, int common, struct ssi_siginfo *out, 
 		sig = q->info.si_signo;
 		if (sig == SIGKILL || sig == SIGSTOP)
 			continue;
+		info = q->info;
+		/* A timer of Linux 6.12 keeps a count there, which no program sees. */
+		if (q->flags & SIGQUEUE_PREALLOC)
+			info.si_sys_private = 0;
 		if (n < max)
-			info_to(&out[n], &q->info);
+			info_to(&out[n], &info);
 		n++;
 		sigdelset(&left, sig);
 	}
@@ -447,7 +451,8 @@ void ssi_waiting_drop(int common, int sig)
 	aside = other->signal;
 	sigemptyset(&other->signal);
 	dequeue_signal(&mask, &info, &type);
-	other->signal = aside;
+	/* Linux 6.12 drops the lock there to start a timer again, so more may have come. */
+	sigorsets(&other->signal, &other->signal, &aside);
 	recalc_sigpending();
 	spin_unlock_irq(&current->sighand->siglock);
 }

@@ -52,9 +52,9 @@ static void set_files(struct task_struct *t, struct files_struct *files)
 
 static void count_fs(struct fs_struct *fs, int more)
 {
-	read_seqlock_excl(&fs->seq);
+	ssi_fs_lock(fs);
 	fs->users += more;
-	read_sequnlock_excl(&fs->seq);
+	ssi_fs_unlock(fs);
 }
 
 static void set_fs(struct task_struct *t, struct fs_struct *fs)
@@ -100,7 +100,7 @@ void ssi_fs_override(void *room, const struct path *pwd, int umask)
 	struct fs_struct *old = current->fs, *fs = &own->fs;
 
 	*own = (struct fs_override){ .fs.users = -1, .fs.umask = umask & S_IRWXUGO, .lasting = old };
-	seqlock_init(&fs->seq);
+	ssi_fs_lock_init(fs);
 	get_fs_root(old, &fs->root);
 	if (pwd) {
 		fs->pwd = *pwd;

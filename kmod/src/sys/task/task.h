@@ -6,6 +6,7 @@
 #include <linux/fs_struct.h>
 #include <linux/types.h>
 #include "generated/shared.h"
+#include "sys/compat.h"
 
 /* The functions that sys/task/mod.rs and its parts call. */
 int ssi_stopped_wake(struct task_struct *t, u64 *mask);
@@ -36,9 +37,10 @@ void ssi_thread_time_raise(u32 tid, const u64 *used_ns);
 void ssi_processor_time_count(void);
 void ssi_say_core_dumped(void);
 bool ssi_is_confined(const struct cred *cred, size_t skip);
-#define SSI_LANDLOCK_BYTES 11
+#define SSI_LANDLOCK_LAYERS 16u
+#define SSI_LANDLOCK_BYTES sizeof(struct landlock_cred_security)
 int ssi_landlock_layers(const void *domain, u64 *masks, size_t *root);
-u32 *ssi_landlock_rights(struct file *f, bool *is_scoped);
+u16 *ssi_landlock_rights(struct file *f, bool *is_scoped);
 size_t ssi_keyring_list(struct task_struct *t, u32 which, s32 *serials, size_t max);
 size_t ssi_key_name(s32 serial, char *name, size_t max);
 void ssi_task_facts(struct task_struct *t, struct ssi_facts *f, size_t landlock_bytes);
@@ -47,12 +49,11 @@ bool ssi_task_has_proxy(struct task_struct *t);
 bool ssi_has_other_paths(void);
 u32 ssi_mount_flags(const void *listed, u32 *id, u64 *birth);
 u32 ssi_mount_key(struct vfsmount *mnt);
-struct vfsmount *ssi_ns_keys(struct nsproxy *p, struct user_namespace *owner, u32 *keys);
+void ssi_ns_keys(struct nsproxy *p, struct user_namespace *owner, u32 *keys);
+bool ssi_is_root_of(const struct nsproxy *p, const struct path *directory);
 void ssi_cpuid(u32 leaf, u32 subleaf, u32 *r);
 u64 ssi_xcr0(void);
 struct cred *ssi_creds_without_groups(void);
-u32 ssi_dumpable_of(struct task_struct *t);
-void ssi_dumpable_set(u32 value);
 void ssi_process_get(struct ssi_process *p);
 void ssi_clock_offsets(s64 *monotonic_ns, s64 *boottime_ns);
 u64 ssi_clock_ns(int clock);
@@ -75,7 +76,6 @@ int ssi_in_vdso(void);
 u64 ssi_vdso(void);
 int ssi_frames_cut(u64 registers, u32 size);
 void ssi_forget_user_memory(void);
-void ssi_rseq_set(const struct ssi_thread *t);
 int ssi_cwd(char *buf, int len);
 int ssi_cwd_set(const char *name, bool follows_links);
 void ssi_cwd_enter(const struct path *path);

@@ -13,7 +13,6 @@
 #include <linux/pid_namespace.h>
 #include <linux/proc_fs.h>
 #include <linux/ptrace.h>
-#include <linux/sched/exec_state.h>
 #include <linux/sched/mm.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
@@ -164,7 +163,7 @@ void ssi_record_get(struct task_struct *t, int whole, struct ssi_record *r)
 	r->capabilities[2] = cred->cap_effective.val;
 	r->capabilities[3] = cred->cap_bset.val;
 	r->capabilities[4] = cred->cap_ambient.val;
-	r->dumpable = READ_ONCE(rcu_dereference(t->exec_state)->dumpable) == 1;
+	r->dumpable = ssi_dumpable_of(t) == 1;
 	rcu_read_unlock();
 	h = ssi_signals_lock(t, &flags);
 	if (h) {

@@ -9,7 +9,6 @@ use crate::sys::prelude::*;
 use crate::sys::sync::slot::Slot;
 use crate::sys::task::{has_flag, Seen, TaskRef};
 use core::ptr::NonNull;
-use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::page::PAGE_SIZE;
 use kernel::sync::{rcu, Arc};
@@ -112,7 +111,7 @@ impl TaskRef {
 
     fn text<'a>(
         &self,
-        get: unsafe extern "C" fn(*mut bindings::task_struct, *mut u8, c_int) -> c_int,
+        get: unsafe extern "C" fn(*mut c::task_struct, *mut u8, c_int) -> c_int,
         buffer: &'a mut [u8],
     ) -> &'a [u8] {
         let max = buffer.len().min(i32::MAX as usize) as c_int;

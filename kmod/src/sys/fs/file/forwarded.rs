@@ -7,13 +7,12 @@ use crate::proto::file::{Attr, Lock, Property};
 use crate::sys::c;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::WaitQueue;
-use kernel::bindings;
 use kernel::seq_file::{seq_print, SeqFile};
 use kernel::sync::Arc;
 use kernel::types::Opaque;
 
-pub(in crate::sys) type RawIter = bindings::iov_iter;
-pub(in crate::sys) type RawHead = bindings::wait_queue_head;
+pub(in crate::sys) type RawIter = c::iov_iter;
+pub(in crate::sys) type RawHead = c::wait_queue_head;
 
 /// The position of every proxy file, because the real one is at home. No real file reaches it, and no program chooses it.
 pub const POSITION: i64 = 0x1d5e << 48;

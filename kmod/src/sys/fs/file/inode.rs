@@ -67,7 +67,7 @@ pub(super) fn fill_stat(s: &mut c::kstat, a: &Attr) {
 impl Held {
     pub(in crate::sys) fn vfs_path(&self) -> &c::path {
         // SAFETY: The file is referenced, and its path does not change.
-        unsafe { &(*self.raw()).__bindgen_anon_1.f_path }
+        unsafe { &*c::ssi_file_path(self.raw()) }
     }
 
     /// Its `S_IF*`.

@@ -5,6 +5,7 @@
 use super::{length, zero_ended, Held};
 use crate::proto::file::{Op, Property};
 use crate::sys::c;
+use crate::sys::compat::FileAttributes;
 use crate::sys::prelude::*;
 use core::ptr::null_mut;
 use kernel::error::to_result;
@@ -28,7 +29,7 @@ impl Held {
         }
         // SAFETY: The file is referenced, and has the lock because of that mode.
         unsafe {
-            let lock = &raw mut (*self.raw()).__bindgen_anon_2.f_pos_lock;
+            let lock = c::ssi_file_position_lock(self.raw());
             c::mutex_lock(lock);
             let r = f();
             c::mutex_unlock(lock);
@@ -256,7 +257,7 @@ impl Held {
                     return give(to, zerocopy::IntoBytes::as_bytes(&statfs));
                 }
                 Property::Flags => {
-                    let mut attr = c::file_kattr::default();
+                    let mut attr = FileAttributes::default();
                     attr.set_flags_valid(true);
                     to_result(c::vfs_fileattr_get(dentry, &mut attr))?;
                     return give(to, &attr.flags.to_ne_bytes());

@@ -16,7 +16,6 @@ use crate::sys::{c, net, nr, task};
 use core::any::{Any, TypeId};
 use core::mem::zeroed;
 use core::ptr::{self, NonNull};
-use kernel::bindings;
 use kernel::mm::virt::VmaRef;
 use kernel::seq_file::SeqFile;
 use kernel::str::CString;
@@ -43,8 +42,8 @@ static STREAM: Table<c::file_operations> = Table(c::file_operations {
     lock: Some(lock),
     flock: Some(lock),
     flush: Some(flush),
-    splice_read: Some(bindings::copy_splice_read),
-    splice_write: Some(bindings::iter_file_splice_write),
+    splice_read: Some(c::copy_splice_read),
+    splice_write: Some(c::iter_file_splice_write),
     release: Some(release),
     show_fdinfo: Some(fdinfo),
     // SAFETY: All fields may be zero.
@@ -369,7 +368,7 @@ unsafe extern "C" fn mmap(f: *mut c::file, area: *mut c::vm_area_struct) -> c_in
 ///
 /// # Safety
 /// Only as this operation of a file with the inode of a proxy.
-unsafe extern "C" fn lock(f: *mut c::file, cmd: c_int, given: *mut bindings::file_lock) -> c_int {
+unsafe extern "C" fn lock(f: *mut c::file, cmd: c_int, given: *mut c::file_lock) -> c_int {
     // SAFETY: The kernel passes a proxy, and a lock that is in no list.
     let ((proxy, file), given) = unsafe { (parts(f), &mut *given.cast::<c::file_lock>()) };
     let cmd @ (Lock::GET | Lock::SET | Lock::SET_WAIT) = cmd as u32 else {
@@ -415,7 +414,7 @@ fn adopt(file: &Held) {
 unsafe extern "C" fn set_lease(
     f: *mut c::file,
     kind: c_int,
-    lease: *mut *mut bindings::file_lease,
+    lease: *mut *mut c::file_lease,
     entry: *mut *mut c_void,
 ) -> c_int {
     let mut lock = Lock::default();

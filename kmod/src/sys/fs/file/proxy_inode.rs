@@ -10,12 +10,12 @@ use super::inode::{fill_stat, Change, Inode, MAY_READ, MAY_WRITE};
 use super::{count, status, Forwarded, Held, Iter, Table};
 use crate::proto::file::{Op, Property};
 use crate::sys::c;
+use crate::sys::compat::FileAttributes;
 use crate::sys::fs::pseudo;
 use crate::sys::prelude::*;
 use crate::sys::task::landlock;
 use core::mem::{zeroed, ManuallyDrop};
 use core::slice::{from_raw_parts, from_raw_parts_mut};
-use kernel::bindings;
 use kernel::sync::Arc;
 
 pub(super) type Object = Arc<dyn Forwarded>;
@@ -162,7 +162,7 @@ unsafe extern "C" fn statfs(dentry: *mut c::dentry, to: *mut c::kstatfs) -> c_in
 
 /// # Safety
 /// Only the kernel calls this, as an operation of the pseudo file system.
-unsafe extern "C" fn flags(dentry: *mut c::dentry, to: *mut bindings::file_kattr) -> c_int {
+unsafe extern "C" fn flags(dentry: *mut c::dentry, to: *mut FileAttributes) -> c_int {
     let mut got = [0; 4];
     // SAFETY: The kernel passes the dentry of a proxy, and room for the answer.
     unsafe {

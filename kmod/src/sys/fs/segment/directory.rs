@@ -6,6 +6,7 @@ use super::inode::{permission, setattr};
 use super::{free, fs, fsuid, open, status, Open};
 use crate::dsm::wire::{Attributes, Name};
 use crate::sys::c;
+use crate::sys::compat::{self, Names, LOOKUP_DIRECTORY, LOOKUP_PARENT};
 use crate::sys::fs::file::Held;
 use crate::sys::fs::inode::{PathRef, VfsInode};
 use crate::sys::mm::segment::{iget, real_time_ns, Node};
@@ -22,8 +23,8 @@ type Dentry = *mut c::dentry;
 pub(super) const OF_INODE: &c::inode_operations = &c::inode_operations {
     permission: Some(permission),
     lookup: Some(lookup),
-    create: Some(Create::OPERATION),
-    mkdir: Some(mkdir),
+    create: Some(compat::create::<Segments>),
+    mkdir: Some(compat::mkdir::<Segments>),
     tmpfile: Some(tmpfile),
     link: Some(link),
     unlink: Some(unlink),
@@ -46,7 +47,8 @@ pub(super) const OF_FILE: &c::file_operations = &c::file_operations {
 };
 
 pub(super) const OF_DENTRY: &c::dentry_operations = &c::dentry_operations {
-    d_revalidate: Some(revalidate),
+    d_revalidate: Some(compat::revalidate::<Segments>),
+    d_delete: Some(c::always_delete_dentry),
     d_release: Some(release::<Open>),
     // SAFETY: Each operation may be missing.
     ..unsafe { core::mem::zeroed() }
@@ -63,7 +65,7 @@ unsafe fn name_in(to: &mut Name, directory: Inode, text: *const c::qstr) -> Resu
             core::slice::from_raw_parts((*text).name, c::ssi_segment_name_bytes(text) as usize);
         let room = to.text[..c::NAME_MAX as usize].get_mut(..text.len());
         room.ok_or(ENAMETOOLONG)?.copy_from_slice(text);
-        to.directory.set((*directory).i_ino);
+        to.directory.set(compat::number_of(directory));
     }
     Ok(to)
 }
@@ -97,8 +99,7 @@ unsafe fn find(directory: Inode, text: *const c::qstr) -> Result<Option<Attribut
 /// # Safety
 /// The caller holds the dentry, which has the operations [`OF_DENTRY`].
 unsafe fn keep_directory(dentry: Dentry, flags: u32) {
-    let is_entered =
-        flags as usize & (c::LOOKUP_DIRECTORY | c::LOOKUP_PARENT) == c::LOOKUP_DIRECTORY;
+    let is_entered = flags & (LOOKUP_DIRECTORY | LOOKUP_PARENT) == LOOKUP_DIRECTORY;
     // SAFETY: The caller guarantees this. Only this function writes to the field.
     unsafe {
         let kept = AtomicPtr::from_ptr(&raw mut (*dentry).d_fsdata);
@@ -135,29 +136,33 @@ unsafe extern "C" fn lookup(directory: Inode, dentry: Dentry, flags: u32) -> Den
     look().unwrap_or_else(Error::to_ptr)
 }
 
-/// # Safety
-/// The kernel calls it for a dentry of this file system.
-unsafe extern "C" fn revalidate(
-    directory: Inode,
-    text: *const c::qstr,
-    dentry: Dentry,
-    flags: u32,
-) -> c_int {
-    if flags as usize & c::LOOKUP_RCU != 0 {
-        return ECHILD.to_errno();
+struct Segments;
+
+impl Names for Segments {
+    unsafe fn create(directory: Inode, new: Dentry, mode: u32) -> Result {
+        // SAFETY: The kernel has locked the directory.
+        unsafe { new_segment(directory, new, mode).map(drop) }
     }
-    // SAFETY: Outside of RCU, the kernel holds all three.
-    from_result(|| unsafe {
-        let Some(node) = (*dentry).d_inode.cast::<Node>().as_ref() else {
-            return Ok(0);
-        };
-        let Some(found) = find(directory, text)?.filter(|a| a.id.get() == node.id()) else {
-            return Ok(0);
-        };
-        node.update(&found);
-        keep_directory(dentry, flags);
-        Ok(1)
-    })
+
+    unsafe fn is_valid(
+        directory: Inode,
+        text: *const c::qstr,
+        dentry: Dentry,
+        flags: u32,
+    ) -> c_int {
+        // SAFETY: The kernel keeps all three.
+        from_result(|| unsafe {
+            let Some(node) = (*dentry).d_inode.cast::<Node>().as_ref() else {
+                return Ok(0);
+            };
+            let Some(found) = find(directory, text)?.filter(|a| a.id.get() == node.id()) else {
+                return Ok(0);
+            };
+            node.update(&found);
+            keep_directory(dentry, flags);
+            Ok(1)
+        })
+    }
 }
 
 /// # Safety
@@ -245,47 +250,6 @@ unsafe fn new_segment(directory: Inode, dentry: Dentry, mode: u32) -> Result<Ino
     }
 }
 
-/// Before Linux 7.3, this operation has one more argument.
-trait Create {
-    const OPERATION: Self;
-}
-
-impl Create for unsafe extern "C" fn(Map, Inode, Dentry, u16) -> c_int {
-    const OPERATION: Self = create;
-}
-
-impl Create for unsafe extern "C" fn(Map, Inode, Dentry, u16, bool) -> c_int {
-    const OPERATION: Self = create_before;
-}
-
-/// # Safety
-/// The kernel calls it for a directory of segments that it has locked.
-unsafe extern "C" fn create_before(
-    map: Map,
-    directory: Inode,
-    new: Dentry,
-    mode: u16,
-    _: bool,
-) -> c_int {
-    // SAFETY: The same operation.
-    unsafe { create(map, directory, new, mode) }
-}
-
-/// # Safety
-/// The kernel calls it for a directory of segments that it has locked.
-unsafe extern "C" fn create(_: Map, directory: Inode, new: Dentry, mode: u16) -> c_int {
-    // SAFETY: The kernel has locked the directory.
-    status(|| unsafe { new_segment(directory, new, u32::from(mode) | c::S_IFREG).map(drop) })
-}
-
-/// # Safety
-/// The kernel calls it for a directory of segments that it has locked.
-unsafe extern "C" fn mkdir(_: Map, directory: Inode, new: Dentry, mode: u16) -> Dentry {
-    // SAFETY: The kernel has locked the directory.
-    let made = unsafe { new_segment(directory, new, u32::from(mode) | c::S_IFDIR) };
-    made.map_or_else(Error::to_ptr, |_| null_mut())
-}
-
 /// # Safety
 /// The kernel calls it for a directory of segments and a new file.
 unsafe extern "C" fn tmpfile(_: Map, directory: Inode, file: *mut c::file, mode: u16) -> c_int {
@@ -307,7 +271,11 @@ unsafe fn set_name(of: Dentry, old: Dentry, new: Dentry) -> Result {
     // SAFETY: The caller guarantees this.
     unsafe {
         let is_taken = !new.is_null() && !(*new).d_inode.is_null();
-        let replaced = if is_taken { (*(*new).d_inode).i_ino } else { 0 };
+        let replaced = if is_taken {
+            compat::number_of((*new).d_inode)
+        } else {
+            0
+        };
         let (old, new) = (name_of(from, old)?, name_of(to, new)?);
         fs().rename(Node::from_raw((*of).d_inode), old, new, replaced)
     }
@@ -388,7 +356,7 @@ unsafe extern "C" fn read_directory(file: *mut c::file, to: *mut c::dir_context)
         if !(2..=(*to).pos).contains(position) {
             *position = 2;
             last.text.fill(0);
-            last.directory.set((*(*file).f_inode).i_ino);
+            last.directory.set(compat::number_of((*file).f_inode));
         }
         fs().list(last, &mut |one| {
             if *position == (*to).pos {

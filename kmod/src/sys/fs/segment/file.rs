@@ -8,7 +8,6 @@ use crate::sys::c;
 use crate::sys::fs::file::Iter;
 use crate::sys::mm::segment::Node;
 use crate::sys::prelude::*;
-use kernel::bindings;
 use kernel::error::{from_result, to_result};
 use kernel::mm::virt::VmaRef;
 
@@ -18,8 +17,8 @@ pub(super) const OPERATIONS: &c::file_operations = &c::file_operations {
     mmap: Some(mmap),
     read_iter: Some(read),
     write_iter: Some(write),
-    splice_read: Some(bindings::copy_splice_read),
-    splice_write: Some(bindings::iter_file_splice_write),
+    splice_read: Some(c::copy_splice_read),
+    splice_write: Some(c::iter_file_splice_write),
     llseek: Some(seek),
     fallocate: Some(fallocate),
     fsync: Some(sync),
@@ -151,7 +150,7 @@ unsafe extern "C" fn sync(file: *mut c::file, _: i64, _: i64, _: c_int) -> c_int
 ///
 /// # Safety
 /// The kernel calls it for an open segment.
-unsafe extern "C" fn no_lock(_: *mut c::file, _: c_int, lock: *mut bindings::file_lock) -> c_int {
+unsafe extern "C" fn no_lock(_: *mut c::file, _: c_int, lock: *mut c::file_lock) -> c_int {
     status(|| {
         // SAFETY: The kernel passes a valid lock.
         unsafe { c::lock_is_unlock(lock.cast()) }

@@ -15,7 +15,6 @@ use crate::sys::prelude::*;
 use crate::sys::sync::single::{Claim, Single};
 use core::ptr::{from_ref, null_mut, NonNull};
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use kernel::bindings;
 use kernel::error::to_result;
 
 static mut TYPE: c::file_system_type = c::file_system_type {
@@ -96,7 +95,7 @@ struct Options {
 
 /// # Safety
 /// The kernel calls it for a new context.
-unsafe extern "C" fn init_context(context: *mut bindings::fs_context) -> c_int {
+unsafe extern "C" fn init_context(context: *mut c::fs_context) -> c_int {
     let context = context.cast::<c::fs_context>();
     // SAFETY: Nobody else has the context yet.
     status(|| unsafe {
@@ -182,8 +181,7 @@ unsafe extern "C" fn fill_super(sb: *mut c::super_block, context: *mut c::fs_con
         (*sb).s_flags |= c::SB_NOATIME;
         (*sb).s_iflags |= c::SB_I_NODEV as usize;
         // Other nodes change the names, so none is worth remembering.
-        (*sb).s_d_flags |= c::DCACHE_DONTCACHE;
-        c::set_default_d_op(sb, directory::OF_DENTRY);
+        c::ssi_set_uncached_d_op(sb, directory::OF_DENTRY);
         LIMIT_PAGES.store(c::totalram_pages() as u64 / 2, Relaxed);
         NEW_COPIES.store(1, Relaxed);
         reconfigure(context);
@@ -213,7 +211,7 @@ unsafe extern "C" fn kill_sb(sb: *mut c::super_block) {
 
 /// # Safety
 /// The kernel calls it for a dentry of this file system.
-unsafe extern "C" fn statfs(dentry: *mut c::dentry, to: *mut bindings::kstatfs) -> c_int {
+unsafe extern "C" fn statfs(dentry: *mut c::dentry, to: *mut c::kstatfs) -> c_int {
     let (to, free) = (to.cast::<c::kstatfs>(), free_pages());
     // SAFETY: The kernel holds the dentry, and has room for the result.
     unsafe {

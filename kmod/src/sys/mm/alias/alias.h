@@ -12,11 +12,6 @@ struct shmid_kernel *ssi_sysv_lock(int id, const struct inode *inode);
 void ssi_sysv_unlock(struct shmid_kernel *m);
 void ssi_sysv_remove(int id, const struct inode *inode, const struct file_operations *attached_fops);
 
-static inline bool ssi_desc_is_shared_maywrite(struct vm_area_desc *desc)
-{
-	return vma_desc_test_all(desc, VMA_SHARED_BIT, VMA_MAYWRITE_BIT);
-}
-
 /* A segment must hear of the first write to a page. */
 static inline void ssi_vma_report_writes(struct vm_area_struct *vma)
 {

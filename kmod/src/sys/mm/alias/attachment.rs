@@ -8,11 +8,13 @@
 
 use super::{Learned, Operations, TMPFS_FOPS};
 use crate::sys::c;
+use crate::sys::compat::{Maps, NewMapping};
 use crate::sys::errno::EIDRM;
 use crate::sys::fs::file::{replace_fops, Held, Table};
 use crate::sys::fs::segment;
 use crate::sys::mm::vma::{self, VmArea};
 use crate::sys::prelude::*;
+use core::marker::PhantomData;
 use core::mem::{zeroed, ManuallyDrop};
 use core::ptr;
 use kernel::error::from_result;
@@ -204,30 +206,32 @@ fn open_segment<A: Operations>(memory: &Held, flags: u32) -> Result<Option<Held>
     opened.map_err(|e| if e == ESTALE { EIDRM } else { e })
 }
 
-/// # Safety
-/// The kernel calls it through its table.
-unsafe extern "C" fn map<A: Operations>(desc: *mut c::vm_area_desc) -> c_int {
-    // SAFETY: The kernel keeps the description and both its files.
-    from_result(|| unsafe {
-        let attached = (*desc).vm_file;
+/// Maps the kernel's file of the memory for a new attachment.
+struct Attaching<A>(PhantomData<A>);
+
+impl<A: Operations> Maps for Attaching<A> {
+    unsafe fn map(new: NewMapping) -> Result<c_int> {
+        let attached = new.own_file();
         // See destroy_if_unused() in sysv.c.
         if attached.is_null() {
             return Err(EINVAL);
         }
-        let flags = (*attached).f_flags & c::O_ACCMODE;
-        let Some(segment) = open_segment::<A>(&Held::lent((*desc).file), flags)? else {
-            return Ok(TMPFS_FOPS.get()?.mmap_prepare.ok_or(ENODEV)?(desc));
-        };
-        let (old, new) = ((*attached).f_mapping, (*segment.raw()).f_mapping);
-        // mmap_region() has counted a writer, and takes it back from whatever pages the file has then.
-        if old != new && c::ssi_desc_is_shared_maywrite(desc) {
-            c::mapping_unmap_writable(old);
-            c::mapping_allow_writable(new);
+        // SAFETY: The kernel keeps both files.
+        unsafe {
+            let flags = (*attached).f_flags & c::O_ACCMODE;
+            let Some(segment) = open_segment::<A>(&Held::lent(new.file), flags)? else {
+                return new.pass_to(TMPFS_FOPS.get()?);
+            };
+            let (before, now) = ((*attached).f_mapping, (*segment.raw()).f_mapping);
+            // mmap_region() has counted a writer, and takes it back from whatever pages the file has then.
+            if before != now && new.is_shared_maywrite() {
+                c::mapping_unmap_writable(before);
+                c::mapping_allow_writable(now);
+            }
+            new.set(&INNER.0, lead_to(attached, segment));
         }
-        (*desc).private_data = lead_to(attached, segment);
-        (*desc).vm_ops = &INNER.0;
         Ok(0)
-    })
+    }
 }
 
 /// For `MADV_REMOVE`.
@@ -287,15 +291,14 @@ pub(super) fn gate<A: Operations>(file: &Held) -> Result<bool> {
     };
     // It has each operation that an attachment calls in a tmpfs, because a caller may look at both tables in turn.
     let fops = &const {
-        c::file_operations {
+        NewMapping::handled_by::<Attaching<A>>(c::file_operations {
             owner: &raw mut c::__this_module,
-            mmap_prepare: Some(map::<A>),
-            get_unmapped_area: Some(c::mm_get_unmapped_area),
+            get_unmapped_area: Some(c::ssi_get_unmapped_area),
             fallocate: Some(allocate::<A>),
             fsync: Some(sync::<A>),
             // SAFETY: All operations are optional.
             ..unsafe { zeroed() }
-        }
+        })
     };
     // SAFETY: The file is referenced, and the table of shmat(2) is static.
     let shm = *SHM_FOPS.get_or(|| unsafe { &*(*file.raw()).f_op })?;

@@ -36,8 +36,7 @@ unsafe extern "C" fn open<A: Operations>(inode: *mut c::inode, f: *mut c::file) 
         let s = segment.raw();
         (*f).f_mode |= (*s).f_mode & c::FMODE_CAN_ODIRECT;
         // They change places. Both have the same access mode, so each gives back later what the other has taken.
-        let path_of = |f: *mut c::file| &raw mut (*f).__bindgen_anon_1.__f_path;
-        swap(path_of(f), path_of(s));
+        swap(c::ssi_file_path(f), c::ssi_file_path(s));
         swap(&raw mut (*f).f_inode, &raw mut (*s).f_inode);
         swap(&raw mut (*f).f_mapping, &raw mut (*s).f_mapping);
         swap(&raw mut (*f).f_op, &raw mut (*s).f_op);

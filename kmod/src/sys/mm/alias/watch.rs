@@ -77,7 +77,7 @@ impl<A: Operations> Watcher<A> {
                 }
             };
             let group = from_err_ptr(c::fsnotify_alloc_group(ops, 0))?;
-            let queue = c::alloc_workqueue_noprof(c"ssi-aliases".as_char_ptr(), c::WQ_UNBOUND, 0);
+            let queue = c::ssi_workqueue(0, false);
             if queue.is_null() {
                 c::fsnotify_put_group(group);
                 return Err(ENOMEM);

@@ -153,7 +153,7 @@ impl Node {
                 self.unreserve(first);
                 c::unmap_mapping_range(self.mapping(), from, 0, 1);
             }
-            c::truncate_inode_pages_range(self.mapping(), from, (to - 1) as u64);
+            c::ssi_truncate_pages(self.mapping(), from, to);
         }
     }
 }
