@@ -13,7 +13,7 @@ from failure import Failure
 USAGE = """\
 usage: vm/cluster VERB ...
   up N [--cpus C] [--mem MIB] [--template | --mixed] [--checkers] [--systemd] [--overlay] [--no-ssi | --no-form]
-       [--apps] [--cockpit] [--everyday] [--large] [--sites] [--emulated] [--bench [--plain] | --released COMMIT]
+       [--apps] [--cockpit] [--everyday] [--large] [--sites] [--emulated] [--newest] [--bench [--plain] | --released COMMIT]
                           boot nodes n1..nN, load the module, start ssid on each, form a cluster
   up N --stock [--everyday | --volumes | --pods] [--oldest] [--cpus C] [--mem MIB]
                           boot machines as Debian installs them, with systemd as it is shipped, and without Unum;
@@ -38,7 +38,8 @@ NODE is `2` or `n2`. The environment variable CLUSTER names the cluster (default
 default of --cpus (2).
   --template  starts copies of one VM that has booted, which is faster; they differ in less than nodes should
   --mixed     n1 boots the oldest kernel of vm/release, the others the newest; only the processor of n2 has protection keys
-  --oldest    n1 boots the oldest kernel of vm/release
+  --oldest    n1 boots the oldest kernel of vm/release, the others the newest
+  --newest    all boot the newest, as with UNUM_NEWEST=1 in the environment; otherwise they boot the oldest
   --checkers  turns the stock kernel's own checkers on
   --systemd   process 1 is systemd, and ssid a service of it; not with --template
   --overlay   the root file system is a tmpfs over a disk that is only read, and not ext4
@@ -55,7 +56,7 @@ default of --cpus (2).
   --no-form   leaves it at ssid on each: they are in no cluster
   --bench     takes module and programs of build/bench/, which are not for use
   --plain     makes its links without TLS
-  --released  takes those of an earlier release, which vm/released builds
+  --released  takes those of an earlier release, which vm/released builds for the newest kernel
 """
 
 
@@ -161,6 +162,7 @@ def verb_up(args):
     options["apps"] = options["cockpit"] = options["everyday"] = options["large"] = options["volumes"] = options["pods"] = False
     options["sites"] = options["emulated"] = options["oldest"] = options["one-thread"] = options["counting"] = False
     options["grub"] = "--grub" in args
+    options["newest"] = "--released" in args or bool(os.environ.get("UNUM_NEWEST"))
     count = None
     args = ["--cpus", os.environ.get("UNUM_CPUS") or "2", *args]
     while args:
@@ -196,7 +198,7 @@ def verb_up(args):
     if options["plain"] and not options["bench"]:
         raise Usage("--plain needs --bench: ordinary programs know no plain links")
     if options["released"] and (options["bench"] or options["mixed"] or options["systemd"]):
-        raise Usage("--released has programs for the first kernel, without systemd; and none for measurements")
+        raise Usage("--released has programs for the newest kernel, without systemd; and none for measurements")
     if options["systemd"] and options["template"]:
         raise Usage("--systemd boots every node: there is no template of it")
     if options["stock"] and any(options[word] for word in ("checkers", "overlay", "mixed", "bench", "apps", "cockpit", "large")):

@@ -141,7 +141,11 @@ class Cluster:
             with open(self.path(node, "kernel")) as file:
                 return file.read()
         except FileNotFoundError:
-            return next(iter(self.config["linux"]))
+            return self.usual_kernel()
+
+    def usual_kernel(self):
+        """The series that nodes boot unless they are told otherwise."""
+        return list(self.config["linux"])[-1 if self.config["newest"] else 0]
 
     def set_kernel(self, node, series):
         """Selects the kernel that a node boots next time."""
@@ -162,8 +166,8 @@ class Cluster:
         return ssi.first_modules(programs) if series == next(iter(self.config["linux"])) else os.path.join(programs, series)
 
     def is_copy(self, node):
-        """Whether a node starts as a copy of the template, which runs the first kernel."""
-        return bool(node and self.config["template"]) and self.kernel(node) == next(iter(self.config["linux"]))
+        """Whether a node starts as a copy of the template, which runs the usual kernel."""
+        return bool(node and self.config["template"]) and self.kernel(node) == self.usual_kernel()
 
     # Start and end of the cluster
 
@@ -191,7 +195,7 @@ class Cluster:
         line = [os.path.join(TOP, "vm/image"), os.path.join(BUILD, "agent")]
         kinds = "systemd", "stock", "apps", "cockpit", "everyday", "large", "volumes", "pods", "sites", "mixed"
         line += [f"--{word}" for word in kinds if options[word] and not options["grub"]]
-        line += ["--mixed"] if options["oldest"] else []
+        line += ["--mixed"] if options["oldest"] or options["newest"] else []
         images = subprocess.run(line, stdout=subprocess.PIPE, check=False)
         if images.returncode != 0:
             raise Failure("the VM image cannot be made: see the lines above")
@@ -235,7 +239,7 @@ class Cluster:
             for node in self.nodes:
                 os.mkdir(self.path(node))
                 if options["mixed"] or options["oldest"]:
-                    self.set_kernel(node, list(kernels)[-1 if node == 1 else 0])
+                    self.set_kernel(node, list(kernels)[0 if node == 1 else -1])
                 if not has_snapshots:
                     self.power_on(node)
             with open(os.path.join(self.state, "cluster.json"), "w") as file:

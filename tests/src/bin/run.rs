@@ -158,7 +158,7 @@ fn select(options: &Options, ledger: &Ledger) -> Result<Vec<Test>> {
     for _ in 1..options.times.unwrap_or(1) {
         tests.extend(named(&names)?);
     }
-    tests.sort_by_key(|test| (test.leg, !test.calm));
+    tests.sort_by_key(|test| (test.stage(), !test.calm));
     if options.resume {
         ledger.due(tests)
     } else {

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::ledger::Ledger;
-use crate::harness::suite::{Leg, Test};
+use crate::harness::suite::{Leg, Stage, Test};
 
 /// Number of tests that run in parallel. They mostly wait for the processor of a VM or for time to pass.
 const SIDE_BY_SIDE: usize = 3;
@@ -122,22 +122,22 @@ pub fn run(run: &Run<'_>, tests: Vec<Test>) -> Count {
         }
     };
     while run.has_time() {
-        let Some((leg, calm)) = locked(&shared)
+        let Some((stage, calm)) = locked(&shared)
             .queue
             .front()
-            .map(|test| (test.leg, test.calm))
+            .map(|test| (test.stage(), test.calm))
         else {
             break;
         };
         // There is room for one cluster only.
-        if !clusters.can_serve(leg) {
+        if !clusters.can_serve(stage) {
             end(&mut clusters);
         }
         let start = Instant::now();
-        let cluster = match clusters.of(leg) {
+        let cluster = match clusters.of(stage) {
             Ok((cluster, new)) => {
                 if new {
-                    let name = format!("(cluster of {})", leg.name());
+                    let name = format!("(cluster of {})", stage.leg.name());
                     locked(&shared).count.took.push((start.elapsed(), name));
                 }
                 cluster
@@ -154,7 +154,7 @@ pub fn run(run: &Run<'_>, tests: Vec<Test>) -> Count {
         };
         thread::scope(|scope| {
             for _ in 0..if calm { SIDE_BY_SIDE } else { 1 } {
-                scope.spawn(|| while run_next(run, &shared, cluster, leg, calm) {});
+                scope.spawn(|| while run_next(run, &shared, cluster, stage, calm) {});
             }
         });
         let Some(failed) = locked(&shared).failed.take() else {
@@ -181,7 +181,7 @@ fn run_next(
     run: &Run<'_>,
     shared: &Mutex<Shared>,
     cluster: &Cluster,
-    leg: Leg,
+    stage: Stage,
     calm: bool,
 ) -> bool {
     let test = {
@@ -193,7 +193,7 @@ fn run_next(
         }
         let Some(test) = shared
             .queue
-            .pop_front_if(|test| (test.leg, test.calm) == (leg, calm))
+            .pop_front_if(|test| (test.stage(), test.calm) == (stage, calm))
         else {
             return false;
         };
@@ -245,9 +245,9 @@ fn run_next(
 /// The running cluster. There is only one at a time.
 struct Clusters<'a> {
     name: &'a str,
-    current: Option<(Leg, Cluster)>,
+    current: Option<(Stage, Cluster)>,
     /// The leg whose cluster could not be started. It is not tried again for each test of that leg.
-    lost: Option<Leg>,
+    lost: Option<Stage>,
     /// Whether an earlier run has left the first cluster.
     is_kept: bool,
 }
@@ -256,52 +256,55 @@ impl Clusters<'_> {
     /// Shuts the present cluster down. No kernel may have reported a problem, and no node may have recorded an offence
     /// of another.
     fn end(&mut self) -> Result<()> {
-        let Some((leg, cluster)) = self.current.take() else {
+        let Some((stage, cluster)) = self.current.take() else {
             return Ok(());
         };
         let all = cluster.check().and_then(|()| match cluster.has_ssi() {
             true => cluster.offences(),
             false => Ok(()),
         });
-        all.with_context(|| format!("on the cluster of {}, which is over", leg.name()))
+        all.with_context(|| format!("on the cluster of {}, which is over", stage.leg.name()))
     }
 
     /// Whether there is a cluster on which a leg can run. Most legs leave their machines unfit for the next, such as with a server of
     /// another version of NFS.
-    fn can_serve(&self, leg: Leg) -> bool {
+    fn can_serve(&self, stage: Stage) -> bool {
         self.current.as_ref().is_some_and(|(before, have)| {
-            *before == leg
-                || matches!(before, Leg::Main | Leg::Nfs)
-                    && *before < leg
-                    && *have.shape() == leg.shape()
+            *before == stage
+                || matches!(before.leg, Leg::Main | Leg::Nfs)
+                    && *before < stage
+                    && *have.shape() == stage.shape()
         })
     }
 
     /// The cluster for a leg, and whether it was started or changed for it. One that cannot serve it must have ended.
-    fn of(&mut self, leg: Leg) -> Result<(&Cluster, bool)> {
+    fn of(&mut self, stage: Stage) -> Result<(&Cluster, bool)> {
         if std::mem::take(&mut self.is_kept) {
-            self.current = Some((leg, Cluster::named(self.name, leg.shape())?));
+            self.current = Some((stage, Cluster::named(self.name, stage.shape())?));
         }
-        let new = self.current.as_ref().is_none_or(|(have, _)| *have != leg);
+        let new = self.current.as_ref().is_none_or(|(have, _)| *have != stage);
         if new {
-            ensure!(self.lost != Some(leg), "its cluster did not come up before");
-            if let Some(obstacle) = leg.obstacle()? {
+            ensure!(
+                self.lost != Some(stage),
+                "its cluster did not come up before"
+            );
+            if let Some(obstacle) = stage.leg.obstacle()? {
                 bail!("it cannot run here: {obstacle}");
             }
             let start = Instant::now();
-            let shape = leg.shape();
+            let shape = stage.shape();
             let made = match self.current.take() {
                 Some((_, cluster)) => Ok(cluster),
                 None => Cluster::up(self.name, shape),
             };
-            let ready = made.and_then(|cluster| leg.prepare(&cluster).map(|()| cluster));
-            let cluster = ready.inspect_err(|_| self.lost = Some(leg))?;
+            let ready = made.and_then(|cluster| stage.leg.prepare(&cluster).map(|()| cluster));
+            let cluster = ready.inspect_err(|_| self.lost = Some(stage))?;
             println!(
                 "--    {} up ({:.1} s)",
-                leg.name(),
+                stage.leg.name(),
                 start.elapsed().as_secs_f64()
             );
-            self.current = Some((leg, cluster));
+            self.current = Some((stage, cluster));
         }
         let current = self.current.as_ref();
         current

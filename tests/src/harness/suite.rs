@@ -244,6 +244,29 @@ impl Leg {
     }
 }
 
+/// The cluster that a test needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stage {
+    /// Whether its machines boot the newest kernel, because `tests/newest` names the test.
+    pub is_newest: bool,
+    /// Its leg.
+    pub leg: Leg,
+}
+
+impl Stage {
+    pub(crate) fn shape(self) -> Shape {
+        let mut shape = self.leg.shape();
+        shape.options.extend(self.is_newest.then_some("--newest"));
+        shape
+    }
+}
+
+/// The names in `tests/newest`.
+fn on_newest() -> impl Iterator<Item = &'static str> {
+    let lines = include_str!("../../newest").lines();
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
 pub(crate) type Body = Box<dyn Fn(&Cluster) -> Result<()> + Send + Sync>;
 
 /// A test.
@@ -275,6 +298,14 @@ impl Test {
             leg: Leg::Main,
             calm: false,
             body: Box::new(body),
+        }
+    }
+
+    /// The cluster that it needs.
+    pub fn stage(&self) -> Stage {
+        Stage {
+            is_newest: on_newest().any(|word| is_meant(&self.name, word)),
+            leg: self.leg,
         }
     }
 
@@ -325,8 +356,12 @@ pub fn is_meant(name: &str, word: &str) -> bool {
     }
 }
 
-/// Checks that the names of the tests are distinct.
+/// Checks that the names of the tests are distinct, and that `tests/newest` has no others.
 pub fn verify(tests: &[Test]) -> Result<()> {
+    for word in on_newest() {
+        let is_known = tests.iter().any(|test| is_meant(&test.name, word));
+        ensure!(is_known, "tests/newest names {word}, which is no test");
+    }
     for (i, test) in tests.iter().enumerate() {
         ensure!(
             tests[..i].iter().all(|other| other.name != test.name),

@@ -20,6 +20,7 @@ use crate::cluster::rounds::{Written, worker, writer};
 use crate::harness::cluster::{Cluster, N1, N2, N3, Node, top};
 use crate::harness::host::{self, Output, eventually};
 use crate::harness::members::{SOON, members, one_with_role, whole};
+use crate::harness::packages;
 use crate::harness::place::Doing;
 use crate::harness::proc::{End, Proc, Start};
 use crate::harness::ssictl::{find, must_refuse};
@@ -131,9 +132,15 @@ fn share(cluster: &Cluster, version: Version) -> Result<()> {
         Version::Old => released(LAST)?.map_err(anyhow::Error::msg)?,
         Version::New => top()?.join("build"),
     };
+    let modules = from.join(packages::series(packages::releases()?[0]));
     let to = cluster.shared(version.directory());
     fs::create_dir_all(&to)?;
     for (name, _) in FILES {
+        let from = if name.ends_with(".ko") {
+            &modules
+        } else {
+            &from
+        };
         fs::copy(from.join(name), to.join(name)).with_context(|| format!("no {name}"))?;
     }
     Ok(())
