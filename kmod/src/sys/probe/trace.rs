@@ -93,7 +93,7 @@ fn find(name: &CStr) -> Option<NonNull<c::tracepoint>> {
 }
 
 /// Calls [`synchronize`] when it is dropped. It is the field behind the probes.
-pub(super) struct Grace;
+pub(in crate::sys) struct Grace;
 
 impl Drop for Grace {
     fn drop(&mut self) {

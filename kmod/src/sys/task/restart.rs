@@ -12,7 +12,7 @@ use crate::sys::c;
 use crate::sys::compat::Deadline;
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{Entry, OnDemand, Probe, Switch};
-use crate::sys::probe::{pids, syscall};
+use crate::sys::probe::{pids, syscall, trace};
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 
 /// The kinds of restart. 0 is any other call.
@@ -32,7 +32,7 @@ static FUNCTIONS: [(&CStr, AtomicUsize); 3] = [
 /// Tells a note from other contents of the block, and from the notes of an earlier probe, which has missed calls since.
 static NOTE_MARK: AtomicU32 = AtomicU32::new(0);
 
-static PROBE: OnDemand = OnDemand::new();
+static PROBE: OnDemand<(Probe, trace::Probe, trace::Grace)> = OnDemand::new();
 /// Ends what [`watch_deadlines`] begins, which must last while [`is_deadline_due`].
 pub static DEADLINE_SWITCH: &dyn Switch = &PROBE;
 
@@ -167,15 +167,15 @@ fn keep_deadline(expires: Option<&mut i64>, mode: usize) {
     set_note(sp, base.saturating_add(*expires));
 }
 
-/// hrtimer_cancel(timer). The sleep may have begun before the probe was on. Its timer still has the deadline.
+/// The sleep may have begun before the probe was on. Its timer still has the deadline. Linux 6.12 inlines hrtimer_cancel() there.
 ///
 /// # Safety
-/// It is the handler of that function.
-unsafe fn wakes(call: &mut Entry) {
+/// It is the handler of the tracepoint of that name.
+unsafe extern "C" fn wakes(_: *mut c_void, timer: *mut c::hrtimer) {
     if !syscall::is_from_user() || !is_timed_wait() || syscall::result() != NO_RESULT {
         return;
     }
-    let sleeper = call.pointer::<c::hrtimer_sleeper>(0);
+    let sleeper = timer.cast::<c::hrtimer_sleeper>();
     // SAFETY: Behind any timer on the caller's stack, there are at least its registers.
     unsafe {
         if c::object_is_on_stack(sleeper.cast()) != 0
@@ -218,18 +218,20 @@ pub fn watch_deadlines() -> Result {
     PROBE.open(|| unsafe {
         // No other use of the block sets the top bit there.
         NOTE_MARK.store(c::get_random_u32() | (1 << 31), Relaxed);
-        Probe::new(
+        let grace = trace::Grace;
+        let functions = Probe::new(
             &[
                 (c"schedule_hrtimeout_range", sleeps),
                 (c"hrtimer_sleeper_start_expires", timer_starts),
-                (c"hrtimer_cancel", wakes),
                 (c"arch_do_signal_or_restart", super::ring_wait::has_ended),
                 (c"__x64_sys_epoll_wait", epoll_begins),
                 (c"__x64_sys_epoll_pwait", epoll_begins),
                 (c"__x64_sys_epoll_pwait2", epoll_begins),
             ],
             None,
-        )
+        )?;
+        let cancels = trace::Probe::on(c"hrtimer_cancel", wakes as *const ())?;
+        Ok((functions, cancels, grace))
     })
 }
 
