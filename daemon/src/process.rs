@@ -9,6 +9,7 @@ pub mod cgroup_limits;
 pub mod clients;
 pub mod clocks;
 pub mod cron;
+pub mod fate;
 pub mod hidepid;
 pub mod hold;
 pub mod huge_pages;

@@ -10,6 +10,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aya::maps::{MapInfo, MapType};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -607,7 +608,13 @@ impl Watched {
         Ok(Self(pidfd_open(pid, PidfdFlags::empty())?))
     }
 
-    /// The ID of its last cgroup, and its wait status if it has been reaped.
+    /// Whether its parent has waited for it. Its PID may belong to another process then.
+    pub fn is_reaped(&self) -> bool {
+        let mut hung_up = [PollFd::new(self.0.as_fd(), PollFlags::empty())];
+        poll(&mut hung_up, PollTimeout::ZERO) == Ok(1)
+    }
+
+    /// The ID of its last cgroup, and its wait status if it has been reaped. This needs Linux 6.15: use `process::fate`.
     ///
     /// # Errors
     /// Errors of the system call.

@@ -390,12 +390,19 @@ static struct file_system_type type = { .owner = THIS_MODULE, .name = "ssi_proc"
 
 static int __init ssi_proc_init(void)
 {
+	int error;
+
 	proc_type = get_fs_type("proc");
-	return proc_type ? register_filesystem(&type) : -ENODEV;
+	error = proc_type ? register_filesystem(&type) : -ENODEV;
+	/* Without the file, the mounts still work, and ssid says what is missing. */
+	if (!error && ends_create())
+		pr_warn("ssi_proc: cannot create /proc/ssi_ends\n");
+	return error;
 }
 
 static void __exit ssi_proc_exit(void)
 {
+	ends_remove();
 	unregister_filesystem(&type);
 	synchronize_rcu();
 	/* Waits for tasks that were in the last lines of put_super(). */

@@ -19,6 +19,10 @@ void refresh(u32 wanted);
 /* The first process on another node with at least this PID, or U32_MAX. */
 u32 next_elsewhere(u32 from);
 
+/* Creates and removes /proc/ssi_ends, which has nothing to do with the mounts. */
+int ends_create(void);
+void ends_remove(void);
+
 /* Converts a name to a PID, as procfs does; 0 if it is none. */
 u32 number_of(const struct qstr *name);
 /*

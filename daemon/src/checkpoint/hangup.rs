@@ -127,7 +127,7 @@ impl Images {
         }
         sleep(GRACE).await;
         for (pid, watched) in programs {
-            let runs = watched.is_some_and(|one| matches!(one.state(), Ok((_, None))));
+            let runs = watched.is_some_and(|one| !one.is_reaped());
             if runs
                 && proc::is_alive(pid)
                 && let Err(e) = self.part_from_login(pid).await

@@ -19,14 +19,14 @@ use super::error::Result;
 use super::restart::{is_keeper, runs};
 use super::store::{Store, is_filling};
 use super::{lock, records};
-use crate::sys::Watched;
+use crate::process::fate::Fate;
 
 /// Has a [`Note`] for each image, in this format.
 const NOTES: &str = "/run/ssid/probation";
 const FORMAT: u32 = 1;
 /// The longest probation of an image with locked or undumpable memory.
 const WITH_SECRETS_MS: u64 = 10 * 60 * 1000;
-/// For how many processes of one image, and of all, a descriptor is kept. The end of any other one counts as a failure.
+/// For how many processes of one image, and of all, descriptors are kept. The end of any other one counts as a failure.
 const MAX_WATCHED: (usize, usize) = (512, 16_384);
 
 /// What the next daemon of this boot needs.
@@ -102,7 +102,7 @@ fn monotonic_ms() -> u64 {
 #[derive(Debug)]
 struct Program {
     note: Note,
-    watched: BTreeMap<u32, Watched>,
+    watched: BTreeMap<u32, Fate>,
 }
 
 impl Program {
@@ -111,7 +111,7 @@ impl Program {
         let mut has_failed = false;
         self.note.pids.retain(|pid| {
             let status = match self.watched.get(pid) {
-                Some(process) => process.state().ok().and_then(|state| state.1),
+                Some(process) => process.status(),
                 None => (!runs(*pid)).then_some(-1),
             };
             has_failed |= status.is_some_and(|status| status != 0);
@@ -159,7 +159,7 @@ impl Probation {
         let used = all.values().map(|one| one.watched.len()).sum();
         let room = MAX_WATCHED.1.saturating_sub(used).min(MAX_WATCHED.0);
         let pids = note.pids.iter().filter(|pid| !is_keeper(**pid)).take(room);
-        let watched = pids.filter_map(|pid| Some((*pid, Watched::open(*pid).ok()?)));
+        let watched = pids.filter_map(|pid| Some((*pid, Fate::of(*pid)?)));
         let watched = watched.collect();
         all.insert(id.to_owned(), Program { note, watched });
     }

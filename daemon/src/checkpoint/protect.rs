@@ -23,8 +23,8 @@ use super::order::Order;
 use super::{Images, lock, new_id, wait};
 use crate::base::user::User;
 use crate::base::user_records;
+use crate::process::fate::Fate;
 use crate::process::proc;
-use crate::sys::Watched;
 use crate::transport::messages::checkpoint::{Deed, Head, ImageRequest, Protection, Purpose};
 
 const DEFAULT_EVERY: Duration = Duration::from_mins(10);
@@ -201,7 +201,7 @@ impl Images {
         }
         let record = record.hosted(&wait(self.see(&record, &mut BTreeMap::new()))?);
         wait(self.set_record(pid, revision, Some(record.clone())))?;
-        self.guard.ends.watch(&record, Watched::open(pid).ok());
+        self.guard.ends.watch(&record, Fate::of(pid));
         wait(self.arm(true))?;
         Ok((record, before))
     }
@@ -436,8 +436,7 @@ impl Images {
                 for note in &head.notes {
                     tracing::info!(head.pid, "{note}");
                 }
-                let process = first.as_ref().and_then(|first| first.0.try_clone().ok());
-                self.guard.ends.watch(record, process.map(Watched));
+                self.guard.ends.watch(record, first.clone());
                 tokio::spawn(Arc::clone(self).await_end(head, first));
                 record.target.map_or(Phase::Running, |_| Phase::Over)
             }

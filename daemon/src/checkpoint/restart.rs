@@ -37,9 +37,9 @@ use crate::migration::logins;
 use crate::migration::sessions::GuestMounts;
 use crate::migration::state::ports::in_use;
 use crate::module::failure;
+use crate::process::fate::Fate;
 use crate::process::proc;
 use crate::process::stat::Stat;
-use crate::sys::Watched;
 use crate::transport::messages::checkpoint::{Head, ImageRequest, Purpose};
 use crate::transport::messages::{Place, Prepare, Prepared};
 
@@ -189,7 +189,7 @@ impl Images {
         head: &Head,
         ask: &ImageRequest,
         has_rival: bool,
-    ) -> Result<(Head, Option<Watched>)> {
+    ) -> Result<(Head, Option<Fate>)> {
         if head.serial == 0 {
             return Err(declined("image-damaged", &head.trouble));
         }
@@ -219,7 +219,7 @@ impl Images {
         head: &Head,
         ask: &ImageRequest,
         has_rival: bool,
-    ) -> Result<(Head, Option<Watched>)> {
+    ) -> Result<(Head, Option<Fate>)> {
         outlast(|| self.restart_once(image, head, ask, has_rival))
     }
 
@@ -229,7 +229,7 @@ impl Images {
         head: &Head,
         ask: &ImageRequest,
         has_rival: bool,
-    ) -> Result<(Head, Option<Watched>)> {
+    ) -> Result<(Head, Option<Fate>)> {
         if !lock(&self.ids.starting).insert(head.pid) {
             return Err(declined(
                 "image-busy",
@@ -278,7 +278,7 @@ impl Images {
         head: &Head,
         ask: &ImageRequest,
         has_rival: bool,
-    ) -> Result<(Head, Option<Watched>)> {
+    ) -> Result<(Head, Option<Fate>)> {
         let summary = Summary::of_user(&image.records, head.uid)?;
         let mut request = image.detail.request.clone();
         let may_resume = ask.about.is_admin || units.is_users && head.is_once();
@@ -554,16 +554,12 @@ impl Images {
 
     /// Waits until a restarted program has ended, and logs its wait status: it has no parent that would. After
     /// status 0, an image goes that was kept only for another attempt.
-    pub(super) async fn await_end(
-        self: Arc<Self>,
-        head: Head,
-        first: Option<Watched>,
-    ) -> Option<i32> {
+    pub(super) async fn await_end(self: Arc<Self>, head: Head, first: Option<Fate>) -> Option<i32> {
         if let Ok(fd) = crate::sys::pidfd(head.pid) {
             drop(fd.readable().await);
         }
         for _ in 0..100 {
-            if let Ok((_, Some(status))) = first.as_ref()?.state() {
+            if let Some(status) = first.as_ref()?.status() {
                 // What a guest leaves behind when it moves on ends like this.
                 if status == 0
                     && self

@@ -7,6 +7,7 @@
 
 use std::ffi::CStr;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::process::ExitCode;
 use std::{fs, io};
 
@@ -16,8 +17,9 @@ use nix::sys::signal::SigSet;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use sd_notify::NotifyState;
 
+use super::fate::{ENDS, Fate, State};
 use super::proc;
-use crate::sys::{Watched, die_of};
+use crate::sys::die_of;
 
 const NAME: &CStr = c"ssi-anchor";
 
@@ -27,10 +29,16 @@ fn program(pid: u32) -> Option<String> {
     Some(path.to_str()?.trim_end_matches(" (deleted)").to_owned())
 }
 
-/// The value of `ExecStart=` that calls [`run`].
-pub(super) fn command(main: u32, to_all: u32) -> Option<String> {
+/// The settings of a unit that call [`run`]. systemd opens the input, because the unit may hide that file.
+pub(super) fn settings(main: u32, to_all: u32) -> Option<String> {
     let (path, name) = (program(std::process::id())?, NAME.to_str().ok()?);
-    Some(format!("@{path} {name} --anchor {main} {to_all}"))
+    let input = match Path::new(ENDS).exists() {
+        true => format!("file:{ENDS}"),
+        false => "null".to_owned(),
+    };
+    Some(format!(
+        "StandardInput={input}\nExecStart=@{path} {name} --anchor {main} {to_all}\n"
+    ))
 }
 
 /// The process for which `pid` stands, if that is an anchor.
@@ -53,16 +61,19 @@ pub fn run(main: u32, to_all: u32) -> io::Result<ExitCode> {
     prctl::set_dumpable(false)?;
     SigSet::all().thread_block()?;
     let signals = SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_NONBLOCK)?;
-    let (unit, _) = Watched::open(std::process::id())?.state()?;
-    let main = Watched::open(main)?;
+    let ends = io::stdin().as_fd().try_clone_to_owned()?;
+    let main = Fate::through(Some(ends.into()), main)?;
     // A filter of the unit must strike before the service depends on this process.
     main.signal(0);
     let manager = std::os::unix::process::parent_id();
     sd_notify::notify(&[NotifyState::Ready])?;
     loop {
         let signal = signals.read_signal()?;
-        let (cgroup, status) = main.state()?;
-        match (cgroup == unit, status, signal) {
+        let State {
+            status,
+            shares_cgroup,
+        } = main.state()?;
+        match (shares_cgroup, status, signal) {
             (true, Some(status), _) => return Ok(end_with(status)),
             (true, None, Some(s)) if (s.ssi_pid, s.ssi_signo) != (manager, to_all) => {
                 main.signal(s.ssi_signo);
@@ -74,7 +85,7 @@ pub fn run(main: u32, to_all: u32) -> io::Result<ExitCode> {
         awaited.extend(
             status
                 .is_none()
-                .then(|| PollFd::new(main.0.as_fd(), PollFlags::empty())),
+                .then(|| PollFd::new(main.as_fd(), PollFlags::empty())),
         );
         poll(&mut awaited, PollTimeout::NONE)?;
     }

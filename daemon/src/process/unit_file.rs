@@ -19,8 +19,7 @@ use super::service::Service;
 /// The drop-in. It has to be read last.
 const DROP_IN: &str = "zzz-ssid-anchor.conf";
 /// The settings with which only the anchor starts, and no file for the output is emptied.
-const ONLY_ANCHOR: &str =
-    "Type=notify\nNotifyAccess=main\nRestart=no\nStandardInput=null\nStandardOutput=null
+const ONLY_ANCHOR: &str = "Type=notify\nNotifyAccess=main\nRestart=no\nStandardOutput=null
 StandardError=journal\nExecCondition=\nExecStartPre=\nExecStartPost=\nExecStart=\n";
 /// Keeps the files of a service when its unit stops.
 const KEEP_FILES: &str = "RuntimeDirectoryPreserve=yes\nPIDFile=\nRemoveIPC=no\n";
@@ -237,9 +236,9 @@ impl UnitFile {
 
     /// The settings with which the unit runs only an anchor for the process `main`.
     fn with_anchor(main: u32, to_all: u32, more: &str) -> io::Result<String> {
-        let command = anchor::command(main, to_all).ok_or_else(not_started)?;
+        let anchor = anchor::settings(main, to_all).ok_or_else(not_started)?;
         Ok(format!(
-            "[Service]\n{NO_STOP}{KEEP_FILES}{more}{ONLY_ANCHOR}ExecStart={command}\n"
+            "[Service]\n{NO_STOP}{KEEP_FILES}{more}{ONLY_ANCHOR}{anchor}"
         ))
     }
 

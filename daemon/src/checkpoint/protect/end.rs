@@ -10,7 +10,7 @@ use super::record::{Phase, Record};
 use super::registry::Records;
 use crate::checkpoint::expiry::mark_expiring;
 use crate::checkpoint::{Images, lock, on_thread};
-use crate::sys::Watched;
+use crate::process::fate::Fate;
 use crate::transport::messages::checkpoint::Head;
 
 /// How long the status of a program is awaited after the end of its protection. Its parent has to wait for it first.
@@ -19,7 +19,7 @@ const REAPED_IN: Duration = Duration::from_mins(1);
 /// The first process of a protected program that runs here.
 #[derive(Debug)]
 struct Hosted {
-    process: Watched,
+    process: Fate,
     record: Record,
     /// When its protection was last seen in force.
     seen: Instant,
@@ -35,7 +35,7 @@ pub(super) struct Ends {
 
 impl Ends {
     /// The program of this record runs here, and `process` is its first one.
-    pub(super) fn watch(&self, record: &Record, process: Option<Watched>) {
+    pub(super) fn watch(&self, record: &Record, process: Option<Fate>) {
         self.know(record);
         lock(&self.hosted).extend(process.map(|process| {
             let hosted = Hosted {
@@ -75,7 +75,7 @@ impl Images {
                 one.seen = Instant::now();
                 return now.generation <= one.record.generation && now.host == self.own();
             }
-            let status = one.process.state().ok().and_then(|state| state.1);
+            let status = one.process.status();
             if status == Some(0) {
                 self.discard_later(one.record.uid, id);
             }

@@ -17,8 +17,8 @@ use crate::checkpoint::error::Result;
 use crate::checkpoint::restart::runs;
 use crate::checkpoint::{Images, lock};
 use crate::module::failure;
+use crate::process::fate::Fate;
 use crate::process::proc;
-use crate::sys::Watched;
 use crate::transport::messages::Place;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
@@ -237,7 +237,7 @@ impl Images {
                 .map_err(|e| failure(pid, e))?)
         };
         if seen.runs_here && record.phase != Phase::Over {
-            self.guard.ends.watch(record, Watched::open(pid).ok());
+            self.guard.ends.watch(record, Fate::of(pid));
         } else if seen.away_on.is_some() {
             self.guard.ends.forget(record);
         }

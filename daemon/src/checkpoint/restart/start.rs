@@ -23,7 +23,7 @@ use crate::checkpoint::rewrite::Changes;
 use crate::checkpoint::units::Units;
 use crate::checkpoint::{Images, wait};
 use crate::module::failure;
-use crate::sys::Watched;
+use crate::process::fate::Fate;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
 impl Images {
@@ -74,7 +74,7 @@ impl Images {
         (records, summary, changes): (&[u8], &Summary, &Changes),
         units: &Units,
         has_connections: bool,
-    ) -> Result<(Option<Watched>, Vec<String>)> {
+    ) -> Result<(Option<Fate>, Vec<String>)> {
         let (tape, theirs, buffers) = new_tape()?;
         wait(self.here.module.play(
             Some(image.detail.request.token),
@@ -117,7 +117,7 @@ impl Images {
                 false => playing.postpone(),
             })?;
         // It may end at once. But until the commit, the module may look for it on the node that ran it last.
-        let early = Watched::open(head.pid).ok();
+        let early = Fate::of(head.pid);
         let unused = is_once.then(|| Unused::note(head));
         if is_once {
             image.claim.amend(|head| {
@@ -143,6 +143,6 @@ impl Images {
                 drop(image.claim.publish(head.clone()));
             }
         })?;
-        Ok((Watched::open(head.pid).ok().or(early), notes))
+        Ok((Fate::of(head.pid).or(early), notes))
     }
 }
