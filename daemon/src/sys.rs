@@ -17,8 +17,6 @@ use tokio::io::unix::AsyncFd;
 
 /// TCP option (since Linux 6.15): maximum retransmission timeout in milliseconds.
 const TCP_RTO_MAX_MS: c_int = 44;
-/// Socket option (since Linux 6.16): whether a unix socket takes descriptors.
-const SO_PASSRIGHTS: c_int = 83;
 /// `clone3` flag: the child starts with default signal handlers. The constants in `libc` have too few bits.
 const CLONE_CLEAR_SIGHAND: u64 = 0x1_0000_0000;
 /// `clone3` flag: the child starts in another cgroup.
@@ -84,26 +82,6 @@ pub fn never_wait(socket: RawFd, bytes: c_int) -> io::Result<()> {
         check(libc::fcntl(socket, libc::F_SETFL, flags | libc::O_NONBLOCK).into())?;
     }
     Ok(())
-}
-
-/// Lets nobody send descriptors over the connections of a unix listener. Their receiver would wait for the last close of each.
-///
-/// # Errors
-/// `ENOPROTOOPT` before Linux 6.16.
-pub fn refuse_descriptors(listener: &impl AsFd) -> io::Result<()> {
-    let (fd, off): (_, c_int) = (listener.as_fd().as_raw_fd(), 0);
-    let length = libc::socklen_t::try_from(size_of::<c_int>()).map_err(io::Error::other)?;
-    // SAFETY: the pointer and the length describe `off`.
-    let result = unsafe {
-        libc::setsockopt(
-            fd,
-            libc::SOL_SOCKET,
-            SO_PASSRIGHTS,
-            (&raw const off).cast(),
-            length,
-        )
-    };
-    check(result.into()).map(drop)
 }
 
 /// Limits the time after which TCP sends a lost segment again. So a link that was interrupted for some seconds

@@ -2,6 +2,7 @@
 
 //! The Varlink server on the daemon's socket.
 
+mod descriptors;
 mod outcome;
 
 use std::fs::{self, Permissions};
@@ -16,12 +17,13 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, getsockopt, recv, sockopt::PeerCredentials};
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Handle;
 use unum_api::varlink::{self, Call, Frames, MAX_CALL_BYTES, Reply, is_closed};
 use unum_api::{DESCRIPTION, INTERFACE};
 
+use self::descriptors::Closer;
 use self::outcome::{Empty, Outcome, answer, from_value, invalid, long_answer, nothing};
 use crate::base::administrators::Administrators;
 use crate::base::quota::Quota;
@@ -88,19 +90,17 @@ pub fn listen(path: &Path, sockets: &mut Sockets) -> Result<UnixListener, Error>
 /// Serves the socket for as long as the daemon runs. Only root is served on the runtime of the caller, so that no user can delay a
 /// shutdown.
 pub async fn serve(listener: UnixListener, lifecycle: Arc<Lifecycle>, for_users: Handle) {
-    if let Err(e) = crate::sys::refuse_descriptors(&listener) {
-        tracing::debug!("clients can send descriptors: {e}");
-    }
     let users = Quota::new(MAX_CONNECTIONS, MAX_CONNECTIONS_OF_ALL);
     let administrators = Arc::new(Administrators::of_machine());
     loop {
         let Some((stream, _)) = accepted(listener.accept().await).await else {
             continue;
         };
-        let uid = match uid_of(&stream) {
-            Ok(uid) => uid,
+        let closer = Closer::of(&stream);
+        let (uid, closer) = match uid_of(&stream).and_then(|uid| Ok((uid, closer?))) {
+            Ok(both) => both,
             Err(e) => {
-                tracing::warn!("cannot find out which user connected: {e}");
+                tracing::warn!("cannot accept a connection: {e}");
                 continue;
             }
         };
@@ -109,6 +109,7 @@ pub async fn serve(listener: UnixListener, lifecycle: Arc<Lifecycle>, for_users:
                 uid,
                 "too many connections of this user or of all users: one was dropped"
             );
+            drop((stream, closer));
             continue;
         };
         let (lifecycle, administrators) = (Arc::clone(&lifecycle), Arc::clone(&administrators));
@@ -127,7 +128,7 @@ pub async fn serve(listener: UnixListener, lifecycle: Arc<Lifecycle>, for_users:
             if let Err(e) = served.await {
                 tracing::debug!(uid, "connection ended: {:#}", anyhow::Error::from(e));
             }
-            drop(counted);
+            drop((closer, counted));
         });
     }
 }
@@ -197,9 +198,7 @@ impl Connection {
                     self.send_bytes(&outcome.written()?).await?;
                 }
             }
-            let n = self
-                .stream
-                .read(&mut chunk)
+            let n = descriptors::read(&self.stream, &mut chunk)
                 .await
                 .map_err(varlink::Error::Io)?;
             if n == 0 {

@@ -4,6 +4,7 @@
 It names that file in calls to ssid, and tries to send ssid a descriptor. Then it prints what has come of that, and waits.
 """
 
+import contextlib
 import ctypes
 import json
 import os
@@ -35,10 +36,9 @@ for _ in range(2):
         call = {"method": "io.unum.Cluster.GetFile", "parameters": {"name": "x", "fd": slow}}
         daemon.send(json.dumps(call).encode() + b"\0")
         assert b"no socket pair" in daemon.recv(1000)
-        try:
-            socket.send_fds(daemon, [b" "], [0])
-            print("ssid takes descriptors", flush=True)
-        except PermissionError:
-            pass
+        socket.send_fds(daemon, [json.dumps(call).encode() + b"\0"], [0])
+        with contextlib.suppress(ConnectionResetError):
+            if daemon.recv(1000):
+                print("ssid takes descriptors", flush=True)
 print("refused", flush=True)
 signal.pause()
