@@ -40,6 +40,8 @@ macro_rules! offsets {
 offsets! {
     TASK_PID TASK_TGID TASK_ARRIVED TASK_QUEUED
     SOCK_FAMILY SOCK_PEER4 SOCK_PEER6 TCP_ROUND_TRIP SKB_LEN
+    // Stays unknown if `tcp_retransmit_skb` has no argument `err`, as in Linux 6.12.
+    RESENT_ERROR
 }
 
 /// Shorter waits are not counted for the process, because that would cost more than it is worth.
@@ -136,7 +138,7 @@ extern "C" fn received(arguments: &Arguments) -> i32 {
 #[unsafe(no_mangle)]
 #[unsafe(link_section = "tp_btf/tcp_retransmit_skb")]
 extern "C" fn resent(arguments: &Arguments) -> i32 {
-    if arguments.number::<2>() != 0 {
+    if RESENT_ERROR.is_known() && arguments.number::<2>() != 0 {
         return 0;
     }
     if let Some(machine) = machine(arguments.object::<0>()) {

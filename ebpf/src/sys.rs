@@ -88,6 +88,13 @@ pub struct Offset(u64);
 impl Offset {
     /// A value that the loader will set.
     pub const UNKNOWN: Self = Self(0);
+
+    /// Whether the loader has set it. The verifier knows the answer, and skips the code that is then never reached.
+    #[inline(always)]
+    pub fn is_known(&'static self) -> bool {
+        // SAFETY: it is a reference.
+        unsafe { read_volatile(&raw const self.0) != 0 }
+    }
 }
 
 /// A structure of the kernel whose type the verifier knows.
@@ -128,6 +135,7 @@ impl Arguments {
     /// The argument `N`, counted from 0. It must be an `int`.
     #[inline(always)]
     pub fn number<const N: usize>(&self) -> i32 {
-        self.0[N] as i32
+        // SAFETY: it is a reference. The compiler must not read it ahead of a test of whether the argument exists.
+        unsafe { read_volatile(&raw const self.0[N]) as i32 }
     }
 }

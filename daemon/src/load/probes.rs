@@ -125,6 +125,10 @@ impl Probes {
             let offset = offset.as_ref().ok_or(Error::NoField(structure, field))?;
             loader.override_global(name, offset, true);
         }
+        let error = types.offset("trace_event_raw_tcp_retransmit_skb", "err");
+        if let Some(offset) = &error {
+            loader.override_global("RESENT_ERROR", offset, true);
+        }
         let types = Btf::parse(&bytes, aya::Endianness::default())?;
         let mut programs = loader.btf(Some(&types)).load(OBJECT)?;
         for (name, point) in PROGRAMS {
