@@ -100,6 +100,12 @@ struct epitem {
 	struct epoll_event event;
 };
 
+/* ---- fs/proc/root.c ---- */
+
+struct proc_fs_context {
+	struct pid_namespace *pid_ns;
+};
+
 /* ---- fs/timerfd.c ---- */
 
 struct timerfd_ctx {

@@ -9,7 +9,7 @@ use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::sync::turn::TimedLock;
 use crate::sys::sync::wait::Until;
-use crate::sys::task::{namespaces, TaskRef};
+use crate::sys::task::{namespaces, pid_namespace, TaskRef};
 use kernel::rbtree::RBTree;
 use kernel::str::CString;
 use kernel::sync::{new_mutex, Arc, Mutex};
@@ -55,6 +55,9 @@ pub struct Sandboxes {
 }
 
 fn namespace_of(stub: &Puppet, kind: usize) -> Result<Held> {
+    if kind == Namespaces::PIDS {
+        return stub.ask(|| Held::remove(pid_namespace::open()?));
+    }
     let path = CString::try_from_fmt(fmt!("/proc/{}/ns/{}", stub.tid, KINDS[kind].1))?;
     Held::open_here(path.to_bytes(), 0)
 }

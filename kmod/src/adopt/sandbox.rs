@@ -100,7 +100,7 @@ fn build(
     }
     let key = wanted.keys[Namespaces::MOUNTS];
     if key != 0 {
-        let root = mounts::build(&builder, parts, all.file(pids).ok(), progress)?;
+        let root = mounts::build(&builder, parts, pids != 0, progress)?;
         all.tables
             .lock()
             .roots

@@ -12,6 +12,7 @@ use crate::proto::file::{flag, Attr};
 use crate::sys::fs::file::Held;
 use crate::sys::nr;
 use crate::sys::prelude::*;
+use crate::sys::task::pid_namespace;
 use zerocopy::IntoBytes;
 
 const EMPTY_PATH: u64 = 0x1000;
@@ -19,12 +20,12 @@ const RECURSIVE: u64 = 0x8000;
 const ITSELF: Argument<'static> = Bytes(b"");
 const HERE: Argument<'static> = Bytes(b".");
 
-/// Returns the root directory. `pids` is the PID namespace for a new `/proc`.
+/// Returns the root directory. A new `/proc` needs a builder that has made a PID namespace: `has_pids`.
 #[inline(never)]
 pub(super) fn build(
     by: &Builder<'_>,
     parts: &[Record<'_>],
-    pids: Option<Held>,
+    has_pids: bool,
     progress: &Progress,
 ) -> Result<Held> {
     let mut made = KVVec::new();
@@ -33,7 +34,7 @@ pub(super) fn build(
         let (one, files) = some.split_first().ok_or(EBADMSG)?;
         let fd = match one.part {
             Part::Bind => bind(by, one).inspect_err(|_| progress.blame(one.data))?,
-            Part::New => create(by, one, pids.as_ref())
+            Part::New => create(by, one, has_pids)
                 .and_then(|fd| fill(by, fd, files).map(|()| fd))
                 .inspect_err(|_| progress.blame(one.path))?,
             Part::Automount => {
@@ -118,29 +119,17 @@ fn bind(by: &Builder<'_>, one: &Record<'_>) -> Result<u64> {
 }
 
 #[inline(never)]
-fn create(by: &Builder<'_>, one: &Record<'_>, pids: Option<&Held>) -> Result<u64> {
+fn create(by: &Builder<'_>, one: &Record<'_>, has_pids: bool) -> Result<u64> {
     const SET_FLAG: Argument<'static> = Number(0);
     const SET_STRING: Argument<'static> = Number(1);
-    const SET_FD: Argument<'static> = Number(5);
     const CREATE: Argument<'static> = Number(6);
     let mut words = one.data.split(|b| *b == b',');
     let kind = words.next().ok_or(EBADMSG)?;
     let fd = by.call(nr::FSOPEN, &[Bytes(kind)])?;
     let context = Number(fd);
     if kind == b"proc" {
-        let set = |ns: u32| {
-            by.call(
-                nr::FSCONFIG,
-                &[
-                    context,
-                    SET_FD,
-                    Bytes(b"pidns"),
-                    Number(0),
-                    Number(ns.into()),
-                ],
-            )
-        };
-        by.0.lend(pids.ok_or(EBADMSG)?.clone(), set)?;
+        let fd = u32::try_from(fd).ok().filter(|_| has_pids).ok_or(EBADMSG)?;
+        by.0.ask(move || pid_namespace::show_in(fd))?;
     }
     for option in words {
         let mut halves = option.splitn(2, |b| *b == b'=');

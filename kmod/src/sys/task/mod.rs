@@ -18,6 +18,7 @@ pub mod machine;
 pub mod mounts;
 pub mod namespaces;
 pub mod opener;
+pub mod pid_namespace;
 mod process;
 mod registers;
 mod restart;
