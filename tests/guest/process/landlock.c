@@ -27,6 +27,15 @@ static void confine(long files, long ports, long scopes)
 	must(fd >= 0 && syscall(SYS_landlock_restrict_self, fd, 0) == 0 && close(fd) == 0);
 }
 
+/* Linux 6.12 lacks FIND_SOCKET. */
+static bool has_right(long files)
+{
+	int fd = syscall(SYS_landlock_create_ruleset, &files, sizeof(files), 0);
+
+	must(fd >= 0 ? close(fd) == 0 : errno == EINVAL);
+	return fd >= 0;
+}
+
 static bool step(void)
 {
 	char line;
@@ -69,6 +78,7 @@ static void kept(void)
 	struct sockaddr_in port = { .sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK) };
 	char name[] = "/tmp/landlockXXXXXX", again[32];
 	int early = mkstemp(name), late;
+	const long find_socket = has_right(FIND_SOCKET) ? FIND_SOCKET : 0;
 
 	confine(TRUNCATE, 0, 0);
 	must(early >= 0 && (late = open(name, O_RDWR)) >= 0);
@@ -81,9 +91,10 @@ static void kept(void)
 	must(bind(loop, (void *)&abstract, sizeof(abstract)) == 0 && connect(loop, (void *)&abstract, sizeof(abstract)) == 0);
 	must(pass(loop, early));
 	must(!pass(loop, late) && errno == EOPNOTSUPP && close(loop) == 0);
-	confine(OPEN | MAKE_SOCKET | FIND_SOCKET, TCP, ABSTRACT | SIGNALS);
+	confine(OPEN | MAKE_SOCKET | find_socket, TCP, ABSTRACT | SIGNALS);
 	denied(SYS_connect, &abstract, sizeof(abstract), EPERM);
-	denied(SYS_connect, &path, sizeof(path), EACCES);
+	if (find_socket)
+		denied(SYS_connect, &path, sizeof(path), EACCES);
 	for (bool more = true; more;) {
 		pthread_t thread;
 

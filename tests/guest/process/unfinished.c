@@ -66,6 +66,18 @@ static void connect_ends(enum call call, int *two)
 	must(setsockopt(two[1], SOL_SOCKET, SO_SNDBUF, &room, sizeof(room)) == 0 || errno == ENOTSOCK);
 }
 
+/* RWF_NOSIGNAL, or 0 if the kernel lacks that flag, as Linux 6.12 does. */
+static int no_signal(void)
+{
+	int two[2];
+	bool has;
+
+	must(pipe(two) == 0);
+	has = pwritev2(two[1], &(struct iovec){ data, 1 }, 1, -1, RWF_NOSIGNAL) == 1;
+	must((has || errno == EOPNOTSUPP) && close(two[0]) == 0 && close(two[1]) == 0);
+	return has ? RWF_NOSIGNAL : 0;
+}
+
 static void *make_call(void *which)
 {
 	const enum call call = (intptr_t)which;
@@ -75,6 +87,7 @@ static void *make_call(void *which)
 	struct cmsghdr control[4];
 	struct mmsghdr each[3];
 	int fd = ends[call][1], file = -1;
+	const int flags = call == FLAGS ? RWF_DSYNC | no_signal() : 0;
 	off_t offset = 0;
 	ssize_t n;
 
@@ -88,7 +101,7 @@ static void *make_call(void *which)
 		n = writev(fd, parts, 3);
 		break;
 	case FLAGS:
-		n = pwritev2(fd, parts, 3, -1, RWF_DSYNC | RWF_NOSIGNAL);
+		n = pwritev2(fd, parts, 3, -1, flags);
 		break;
 	case SEND:
 		n = send(fd, at, BYTES, 0);
