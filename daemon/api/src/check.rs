@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub const LOADED_MODULE: &str = "sys/module/ssi/notes/.note.gnu.build-id";
 /// A copy of [`LOADED_MODULE`], which `ssictl selftest` makes when it passes.
 pub const TESTED_MODULE: &str = "var/cache/unum/selftest.passed";
+/// The [`Kernel::reason`] if DKMS should have built the module for the next kernel, and has not.
+pub const NOT_BUILT: &str = "not-built";
 
 /// The kernel that a node runs, and the one that it boots next.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
