@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use unum_api::access::engine::{self, Answer, Question};
 use unum_api::failure::Failure;
 pub(crate) use unum_api::failure::bad;
+use unum_api::parts::Part;
 
 use crate::base::accounts::{self, ADMINISTRATORS, Kind};
 use crate::base::standing;
@@ -85,5 +86,6 @@ async fn in_turn<T: Send + 'static>(
 }
 
 fn ask(question: &Question) -> Result<Result<Answer, String>, Failure> {
+    Part::Access.require()?;
     engine::ask(question).map_err(|e| Failure::Unavailable(format!("cannot run ssi-access: {e}")))
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use unum_api::admin::NOT_SAFE;
 use unum_api::failure::Failure;
+use unum_api::parts::Part;
 use unum_api::pods::{
     AGENT, AskPodsParameters, Evicted, LIB, Metric, PREFIX, PROGRAM, PodNode, PodsReply, SECRETS,
     WORK,
@@ -231,6 +232,7 @@ impl Pods {
     }
 
     pub(crate) async fn serve(&self, ask: PodsRequest) -> Result<PodsAnswer, Failure> {
+        Part::Pods.require()?;
         let data = self
             .run(ask.seconds.into(), &[], &["answer", "--", &ask.question])
             .await?;

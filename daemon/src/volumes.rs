@@ -132,7 +132,7 @@ impl Known {
 
     fn silence(&self) -> String {
         format!(
-            "its agent does not answer: see `systemctl status ssid-volume@{}` there",
+            "its agent does not answer: see `systemctl status ssid-volume@{}` there, which needs the package unum-volumes",
             self.record.name
         )
     }

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use unum_api::DEFAULT_SOCKET;
 use unum_api::access::signal_number;
+use unum_api::parts::Part;
 use unum_pod_commands::habits;
 
 use crate::account::{GroupCommand, Ssh, UserCommand};
@@ -237,6 +238,17 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// The part of Unum that it belongs to, unless that is the core.
+    pub(crate) fn part(&self) -> Option<Part> {
+        match self {
+            Command::Cap(_) | Command::Acl(_) => Some(Part::Access),
+            Command::Pods(_) | Command::Node(NodeCommand::Label(_)) => Some(Part::Pods),
+            Command::Site(_) => Some(Part::Sites),
+            Command::Volume(_) => Some(Part::Volumes),
+            _ => None,
+        }
+    }
+
     /// Whether errors are printed as JSON.
     pub(crate) fn wants_json(&self) -> bool {
         let output = match self {

@@ -61,6 +61,7 @@ use cluster::ClusterCommand;
 use fail::Fail;
 use lock::LockCommand;
 use node::NodeCommand;
+use unum_api::parts::{NOT_INSTALLED, Part};
 
 fn main() -> ExitCode {
     let arguments = cli::parse(std::env::args_os().collect()).unwrap_or_else(|e| e.exit());
@@ -89,6 +90,9 @@ fn main() -> ExitCode {
 /// commands that run under a lock.
 fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
     let socket = &arguments.socket;
+    if let Some(Err(missing)) = arguments.command.part().map(Part::require) {
+        return Err(Fail::refused(NOT_INSTALLED, missing.to_string()));
+    }
     token::load(arguments.cap.as_deref())?;
     match arguments.command {
         Command::Cluster(ClusterCommand::Status(a)) => return cluster::status(socket, a.output),

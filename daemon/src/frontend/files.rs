@@ -17,6 +17,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use unum_api::files::{LOCAL, REMOTE, WATCH};
+use unum_api::parts::Part;
 
 use crate::base::quota::Quota;
 use crate::cluster::lifecycle::Lifecycle;
@@ -99,6 +100,9 @@ pub async fn tend(socket: PathBuf, mounts: bool) {
 
 /// Serves other machines for as long as the daemon runs.
 pub async fn listen(addr: SocketAddr, lifecycle: Arc<Lifecycle>) {
+    if let Err(missing) = Part::Files.require() {
+        tracing::warn!("nothing serves 9P on {addr}: {missing}");
+    }
     let (listener, places) = (
         super::bind(addr, "9P").await,
         Quota::new(MAX_OF_ADDRESS, MAX_CONNECTIONS),

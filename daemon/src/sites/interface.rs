@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use unum_api::failure::Failure;
+use unum_api::parts::Part;
 use unum_api::site::TUNNEL;
 use unum_state::reach;
 
@@ -77,6 +78,7 @@ fn silent_keys() -> io::Result<Vec<String>> {
 }
 
 pub(super) async fn apply(private: Key, plan: &Plan) -> Result<(), Failure> {
+    Part::Sites.require()?;
     let mut text = format!(
         "[Interface]\nPrivateKey={}\nListenPort={}\n",
         String::from(private.clamped()),

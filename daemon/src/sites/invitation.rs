@@ -111,7 +111,7 @@ pub(crate) async fn issue(
         return Err(Failure::declined(
             "no-tunnel",
             format!(
-                "{late} has no tunnel yet: it needs wireguard-tools and nftables, see its journal"
+                "{late} has no tunnel yet: it needs unum-sites, with wireguard-tools and nftables; see its journal"
             ),
         ));
     }

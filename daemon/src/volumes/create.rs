@@ -8,6 +8,7 @@ use std::path::Path;
 
 use unum_api::failure::Failure;
 use unum_api::failure::bad;
+use unum_api::parts::Part;
 use unum_api::volume::{AddVolumeParameters, CreateVolumeParameters, Volume};
 use unum_state::State;
 use unum_volume::{
@@ -290,10 +291,9 @@ impl Named<'_> {
         };
         record.fault().map_or(Ok(()), |fault| Err(bad(fault)))?;
         must_not_clash(&state, &record)?;
-        if !Path::new(super::AGENT).exists() || !Path::new("/run/systemd/system").exists() {
-            return Err(unfit(
-                "volumes need systemd, and /usr/libexec/ssi-volume of the package unum",
-            ));
+        Part::Volumes.require()?;
+        if !Path::new("/run/systemd/system").exists() {
+            return Err(unfit("volumes need systemd"));
         }
         self.write(0, &record).await?;
         let made = self.make(&record, dry_run == Some(true)).await;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use unum_api::parts::Part;
 use unum_state::State;
 use unum_state::reach::Reach;
 use unum_volume::{DIRECTORY, Phase, RECORDS, Record, SiteRole, View, replace};
@@ -25,7 +26,7 @@ fn put(view: &View, starts: bool) -> io::Result<()> {
     let name = &view.record.name;
     fs::create_dir_all(Path::new(DIRECTORY).join(name))?;
     replace(&View::path(name), &serde_json::to_vec(view)?)?;
-    if starts {
+    if starts && Part::Volumes.require().is_ok() {
         command::output([
             "30",
             "systemctl",
