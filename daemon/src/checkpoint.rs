@@ -28,6 +28,7 @@ mod pages;
 mod park;
 mod play;
 mod probation;
+mod proof;
 mod protect;
 mod reader;
 mod record;
@@ -107,6 +108,7 @@ pub(crate) struct Images {
     started_ms: u64,
     discards: expiry::Discards,
     probation: probation::Probation,
+    proof: proof::Proof,
     write_back: write_back::WriteBack,
     restores: park::temporary::Restores,
     parks: park::Parks,
@@ -157,6 +159,7 @@ impl Images {
             started_ms: crate::base::clock::now_ms(),
             discards: expiry::Discards::default(),
             probation: probation::Probation::default(),
+            proof: proof::Proof::new(config.socket.clone()),
             write_back: write_back::WriteBack::default(),
             restores: park::temporary::Restores::default(),
             parks: park::Parks::default(),

@@ -11,6 +11,7 @@ mod logs;
 mod owners;
 mod park;
 mod pause;
+mod proof;
 mod protect;
 mod reboot;
 pub(crate) mod recorded;
@@ -115,6 +116,7 @@ pub fn tests() -> Vec<Test> {
         .chain(logs::tests())
         .chain(stopped::tests())
         .chain(store::tests())
+        .chain(proof::tests())
         .chain(protect::tests())
         .chain([Test::new("recorded-parks", recorded::servers).on(Leg::Server)])
         .chain(lived_in::tests())

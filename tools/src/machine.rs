@@ -19,7 +19,7 @@ use std::{env, fs};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use unum_api::admin::NOT_SAFE;
-use unum_api::check::Kernel;
+use unum_api::check::{Kernel, NOT_BUILT};
 use unum_api::reboot::{BootFate, BootItem, LastBootParameters, LastBootReply};
 use unum_api::{Node, NodesReply};
 
@@ -61,6 +61,9 @@ pub(crate) struct Reboot {
     /// Start the next kernel directly, without the firmware and the boot loader. Some hardware hangs then, and needs a reset
     #[arg(long)]
     kexec: bool,
+    /// Reboot although the next kernel would resume no program. They wait on the disk for one that does
+    #[arg(long)]
+    force: bool,
     /// The administrator has seen that the next kernel lacks the module
     #[arg(long, hide = true)]
     without_module: bool,
@@ -147,7 +150,19 @@ fn act(socket: &Path, a: &Reboot) -> Result<(), Fail> {
         .kexec
         .then(|| kexec::loader(kernel.as_ref()))
         .transpose()?;
-    let harm = foresee(socket, kernel.as_ref())?;
+    let harm = foresee(socket, kernel.as_ref(), a.force)?;
+    // Whoever has accepted losses in a script has not foreseen that an update would fail.
+    let is_unbuilt = |kernel: &Kernel| kernel.reason.as_deref() == Some(NOT_BUILT);
+    if kernel.as_ref().is_some_and(is_unbuilt) && !a.force {
+        let why = "the module is not built for the next kernel; `--force` goes on";
+        if !a.dry_run {
+            return Err(Fail::refused(
+                NOT_SAFE,
+                format!("nothing has happened, because {why}"),
+            ));
+        }
+        out::line(&format!("a reboot would be refused now, because {why}"))?;
+    }
     if let Some(why) = shutdown::inhibited() {
         if !a.dry_run && at.is_none() {
             let text = format!("nothing has happened, because {why}");
@@ -180,6 +195,7 @@ fn act(socket: &Path, a: &Reboot) -> Result<(), Fail> {
     let options = [
         a.if_needed.then(|| "--if-needed".to_owned()),
         a.kexec.then(|| "--kexec".to_owned()),
+        (lacks_module && a.force).then(|| "--force".to_owned()),
         lacks_module.then(|| "--without-module".to_owned()),
         accept.map(|accept| format!("--accept={accept:?}").to_lowercase()),
     ];
@@ -199,8 +215,8 @@ fn not_safe(what: &str, harm: &Harm) -> Fail {
     Fail::refused(NOT_SAFE, text)
 }
 
-/// Prints and returns what a reboot would do now.
-fn foresee(socket: &Path, kernel: Option<&Kernel>) -> Result<Harm, Fail> {
+/// Prints what a reboot would do now. Returns the part of it that has to be accepted, which is not the next kernel if that `is_forced`.
+fn foresee(socket: &Path, kernel: Option<&Kernel>, is_forced: bool) -> Result<Harm, Fail> {
     if let Some(next) = kernel.and_then(|kernel| kernel.next.as_ref()) {
         out::line(&format!("the next kernel is {}", printable(next)))?;
     }
@@ -209,8 +225,12 @@ fn foresee(socket: &Path, kernel: Option<&Kernel>) -> Result<Harm, Fail> {
     }
     let mut harm = Harm::default();
     harm.drain(socket, true, true)?;
+    let of_programs = harm.items.len();
     harm.note_kernel(kernel);
     out::line(&harm.describe())?;
+    if is_forced {
+        harm.items.truncate(of_programs);
+    }
     Ok(harm)
 }
 

@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde_json::json;
 use unum_api::check::{LOADED_MODULE, TESTED_MODULE};
 use unum_api::checkpoint::{RestartParameters, SuspendParameters};
+use unum_api::proof::{self, Finding, Proofs};
 use unum_api::{MigrateParameters, MigrateReply, NodesReply, VersionReply, WhyParameters};
 use unum_pod_commands::units::size;
 
@@ -33,6 +34,12 @@ pub(crate) struct Selftest {
     /// Memory of the test program. More gives better rates
     #[arg(long, value_name = "SIZE", value_parser = size, default_value = "64M")]
     memory: u64,
+    /// Test nothing, and let this kernel resume programs although its test has failed or is yet to come
+    #[arg(long, conflicts_with_all = ["memory", "output"])]
+    skip: bool,
+    /// For ssid: only suspend and resume, and print a finding
+    #[arg(long, hide = true, conflicts_with_all = ["skip", "output"])]
+    before_resume: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
@@ -141,6 +148,21 @@ impl Trial {
         Ok(())
     }
 
+    /// What the test program has found wrong with itself.
+    fn faults(&self) -> Option<String> {
+        let named = |one: &Verdict| Some(format!("{}: {}", one.check, one.fault.as_ref()?));
+        let faults = self.checks.iter().filter_map(named);
+        faults.reduce(|all, one| format!("{all}; {one}"))
+    }
+
+    /// What a suspend says about the kernel.
+    fn finding(&self) -> Finding {
+        match self.error.clone().or_else(|| self.faults()) {
+            Some(text) => Finding::of_error(self.reason.as_deref(), text),
+            None => Finding::Passed,
+        }
+    }
+
     fn describe(&self, memory: u64) -> String {
         let result = json!(self.result);
         let result = result.as_str().unwrap_or_default();
@@ -179,10 +201,9 @@ fn machine(module: &[u8]) -> serde_json::Value {
     let cpuinfo = text("/proc/cpuinfo");
     let fields = cpuinfo.lines().filter_map(|line| line.split_once(':'));
     let fields = fields.map(|(key, value)| (key.trim().to_owned(), json!(value.trim())));
-    let id = module.iter().skip(16).map(|byte| format!("{byte:02x}"));
     json!({
         "kernel": text("/proc/sys/kernel/osrelease").trim(),
-        "module": String::from_iter(id),
+        "module": proof::build_id(module),
         "cpus": std::thread::available_parallelism().map_or(0, usize::from),
         "cpu": serde_json::Map::from_iter(fields.filter(|(key, _)| OF_CPU.contains(&key.as_str()))),
     })
@@ -194,6 +215,34 @@ fn save(path: &Path, content: &[u8]) -> Result<(), Fail> {
     written.map_err(|e| Fail::said(format!("cannot write {}: {e}", path.display()), ""))
 }
 
+/// Writes the report. Returns whether no trial has failed, and the report.
+fn conclude(
+    trials: &[Trial],
+    memory: u64,
+    version: &VersionReply,
+    module: &[u8],
+) -> Result<(bool, serde_json::Value), Fail> {
+    let passed = trials.iter().all(|trial| trial.result != Outcome::Failed);
+    let report = json!({
+        "passed": passed,
+        "version": version.daemon,
+        "machine": machine(module),
+        "memory_bytes": memory,
+        "trials": trials,
+    });
+    save(
+        &Path::new("/").join(TESTED_MODULE),
+        if passed { module } else { b"" },
+    )?;
+    save(Path::new(REPORT), format!("{report:#}\n").as_bytes())?;
+    Ok((passed, report))
+}
+
+fn note(verdict: proof::Verdict) -> Result<(), Fail> {
+    Proofs::note(Path::new("/"), Some(verdict))
+        .map_err(|e| Fail::said(format!("cannot note the result for ssid: {e}"), ""))
+}
+
 /// Runs the trials, and writes the report. The exit status tells whether none has failed.
 pub(crate) fn selftest(socket: &Path, a: &Selftest) -> Result<ExitCode, Fail> {
     if !rustix::process::geteuid().is_root() {
@@ -202,7 +251,27 @@ pub(crate) fn selftest(socket: &Path, a: &Selftest) -> Result<ExitCode, Fail> {
     let version: VersionReply = ask::once(socket, "Version", &json!({}))?;
     let loaded = format!("/{LOADED_MODULE}");
     let module = fs::read(&loaded).map_err(|e| Fail::unreadable(&loaded, &e))?;
-    let nodes = ask::of_cluster::<NodesReply>(socket, "Nodes")?.map(|reply| reply.nodes);
+    if a.skip {
+        note(proof::Verdict::Skipped)?;
+        out::line(
+            "programs resume on this kernel without a self-test: see `ssictl reboot status`",
+        )?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let nodes = ask::of_cluster::<NodesReply>(socket, "Nodes");
+    if a.before_resume {
+        let trials = [Trial::run(socket, a.memory, None)];
+        let finding = trials[0].finding();
+        // A node has yet to try its moves.
+        if matches!(
+            (&finding, nodes),
+            (Finding::Failed(_), _) | (Finding::Passed, Ok(None))
+        ) {
+            drop(conclude(&trials, a.memory, &version, &module));
+        }
+        return out::json(&finding).map(|()| ExitCode::SUCCESS);
+    }
+    let nodes = nodes?.map(|reply| reply.nodes);
     let others = nodes
         .into_iter()
         .flatten()
@@ -215,19 +284,13 @@ pub(crate) fn selftest(socket: &Path, a: &Selftest) -> Result<ExitCode, Fail> {
         }
         trials.push(trial);
     }
-    let passed = trials.iter().all(|trial| trial.result != Outcome::Failed);
-    let report = json!({
-        "passed": passed,
-        "version": version.daemon,
-        "machine": machine(&module),
-        "memory_bytes": a.memory,
-        "trials": trials,
-    });
-    save(
-        &Path::new("/").join(TESTED_MODULE),
-        if passed { &module } else { b"" },
-    )?;
-    save(Path::new(REPORT), format!("{report:#}\n").as_bytes())?;
+    // An error may be that of the caller, such as too much memory. Only damage counts against the kernel.
+    match trials.first().map(|trial| (trial.result, trial.faults())) {
+        Some((Outcome::Passed, _)) => note(proof::Verdict::Passed)?,
+        Some((_, Some(faults))) => note(proof::Verdict::Failed(faults))?,
+        _ => {}
+    }
+    let (passed, report) = conclude(&trials, a.memory, &version, &module)?;
     let checked = trials.iter().take(1).flat_map(|trial| &trial.checks);
     let checked = Vec::from_iter(checked.map(|verdict| printable(&verdict.check))).join(", ");
     match (a.output, passed) {

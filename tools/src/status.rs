@@ -219,12 +219,14 @@ impl Status {
         };
         let obstacle = kernel.and_then(|kernel| kernel.obstacle.as_ref());
         let obstacle = obstacle.map(|why| format!("no program would resume here: {why}"));
+        let remedy = kernel.and_then(|kernel| kernel.remedy.as_ref());
+        let remedy = remedy.map(|remedy| format!("remedy: {remedy}"));
         let planned = self.planned.as_ref().and_then(|text| text.lines().next());
         let planned = planned.map(|text| match text.strip_suffix(':') {
             Some(text) => format!("{text}: see `ssictl reboot status`"),
             None => text.to_owned(),
         });
-        let own = [Some(due), obstacle, planned].into_iter().flatten();
+        let own = [Some(due), obstacle, remedy, planned].into_iter().flatten();
         own.chain(first(&self.other_reboots)).collect()
     }
 

@@ -15,6 +15,17 @@ const MAX_BYTES: u64 = 4 << 20;
 /// # Errors
 /// When the program cannot be started, or its output cannot be read.
 pub fn output(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> io::Result<Vec<u8>> {
+    output_up_to(MAX_BYTES, arguments)
+}
+
+/// Like [`output`], with another limit for what is read.
+///
+/// # Errors
+/// The same.
+pub fn output_up_to(
+    max_bytes: u64,
+    arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
+) -> io::Result<Vec<u8>> {
     let child = crate::base::oom::exposed("timeout")
         .args(arguments)
         .stdin(Stdio::null())
@@ -23,7 +34,7 @@ pub fn output(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> io::Res
         .spawn()?;
     let mut text = Vec::new();
     if let Some(out) = child.stdout {
-        out.take(MAX_BYTES).read_to_end(&mut text)?;
+        out.take(max_bytes).read_to_end(&mut text)?;
     }
     Ok(text)
 }

@@ -4,6 +4,7 @@
 
 mod grub;
 mod module_file;
+mod remedy;
 
 use std::cmp::Ordering;
 use std::fs::{self, File};
@@ -21,14 +22,6 @@ const KERNEL: &str = "vmlinuz-";
 pub const SIGNATURE: &str = "signature";
 /// No more of a file is read.
 const MAX_FILE_BYTES: u64 = 8 << 20;
-/// The certificates that the kernel gets from shim and from the firmware. Debian's kernels accept both for modules.
-const ENROLLED: [&str; 3] = [
-    "sys/firmware/efi/mok-variables/MokListRT",
-    "sys/firmware/efi/efivars/MokListRT-605dab50-e046-4300-abb6-3dd810dd8b23",
-    "sys/firmware/efi/efivars/db-d719b2cb-3d3a-4596-a3bc-dad00e67656f",
-];
-/// The certificates of the keys with which the packages sign.
-const OWN_KEYS: [&str; 2] = ["root/mok.der", "var/lib/dkms/mok.pub"];
 /// With one of these on the command line, systemd starts no services.
 const RESCUE: [&str; 5] = [
     "single",
@@ -52,8 +45,27 @@ pub fn facts() -> Kernel {
 
 /// What to do when the module is not loaded. Blocks.
 pub fn how_to_get_module() -> String {
-    let advice = Root(Path::new("/")).module_after_boot();
+    let advice = Root(Path::new("/")).module_advice();
     advice.unwrap_or_else(|| super::machine::how_to_load_module().to_owned())
+}
+
+/// Tells of the builds of DKMS that have failed. Blocks.
+pub fn failed_builds() -> Vec<String> {
+    Root(Path::new("/")).failed_builds()
+}
+
+/// Tells that the running kernel has failed its self-test, and what to do. Blocks.
+pub fn after_failure(why: &str) -> String {
+    let root = Root(Path::new("/"));
+    let (running, way_out) = (root.running(), root.way_out());
+    format!("Linux {running} has failed its self-test ({why}): {way_out}")
+}
+
+/// The series of a release, like 0x703 for 7.3.
+pub fn series(release: &str) -> Option<u32> {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
+    let mut next = || numbers.next()?.parse::<u8>().ok().map(u32::from);
+    Some(next()? << 8 | next()?)
 }
 
 /// Whether the release `a` is older than `b`, whatever their flavours are.
@@ -95,9 +107,13 @@ impl Root<'_> {
         String::from_utf8_lossy(&self.bytes(path)).into_owned()
     }
 
+    fn running(&self) -> String {
+        self.text("proc/sys/kernel/osrelease").trim().to_owned()
+    }
+
     fn facts(&self) -> Kernel {
-        let running = self.text("proc/sys/kernel/osrelease").trim().to_owned();
-        let newest = self.newest();
+        let running = self.running();
+        let newest = self.installed().pop();
         let outdated = newest.as_ref().is_some_and(|n| is_older(&running, n));
         // Debian's menu includes the second file at its end.
         let menu = ["boot/grub/grub.cfg", "boot/grub/custom.cfg"].map(|file| self.text(file));
@@ -136,20 +152,6 @@ impl Root<'_> {
         }
     }
 
-    /// The advice for a machine on which only the next kernel has the module, as after the first installation.
-    fn module_after_boot(&self) -> Option<String> {
-        let Kernel {
-            running,
-            next,
-            next_has_module,
-            ..
-        } = self.facts();
-        let next = next.filter(|_| next_has_module && self.module(&running).is_none())?;
-        Some(format!(
-            "Linux {running} has none, so run `reboot` to get {next}. That one reboot still ends all programs"
-        ))
-    }
-
     /// The release of a kernel that GRUB loads, also through a link such as `/vmlinuz`. `/boot` may be a file system.
     fn release(&self, image: &str) -> Option<String> {
         let named = |path: &str| Some(path.rsplit_once(KERNEL)?.1.to_owned());
@@ -165,13 +167,23 @@ impl Root<'_> {
         named(image).or_else(|| [".", "boot"].into_iter().find_map(linked))
     }
 
-    fn newest(&self) -> Option<String> {
-        let entries = fs::read_dir(self.0.join("boot")).ok()?.flatten();
-        let names = entries.filter_map(|e| e.file_name().into_string().ok());
+    /// The releases in `/boot`, the newest last.
+    fn installed(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.0.join("boot")).into_iter().flatten();
+        let names = entries.filter_map(|e| e.ok()?.file_name().into_string().ok());
         // dpkg has such files while it unpacks a kernel.
         let names = names.filter(|name| !name.contains(".dpkg-"));
         let releases = names.filter_map(|name| name.strip_prefix(KERNEL).map(str::to_owned));
-        releases.max_by(|a, b| compare(a, b))
+        let mut releases = Vec::from_iter(releases);
+        releases.sort_by(|a, b| compare(a, b));
+        releases
+    }
+
+    /// Whether the running kernel loads only signed modules.
+    fn requires_signatures(&self) -> bool {
+        let lockdown = self.text("sys/kernel/security/lockdown");
+        let enforced = self.text("sys/module/module/parameters/sig_enforce");
+        machine::requires_signatures(&lockdown, &enforced)
     }
 
     /// The file that `modprobe ssi` loads into a kernel.
@@ -224,16 +236,16 @@ impl Root<'_> {
         entry: Option<&Linux>,
     ) -> Option<Obstacle> {
         let boots = format!("Linux {next} boots next");
+        let of_next = |found: Obstacle| Obstacle {
+            text: format!("{boots}, and {}", found.text),
+            ..found
+        };
         let Some(module) = module else {
-            let remedy = match next == running {
-                true => format!("install unum-modules-{next}"),
-                false => format!("install unum-modules-{next}, or remove linux-image-{next}"),
-            };
-            return Some(Obstacle::new(
-                "no-module",
-                format!("{boots}, and has no module ssi"),
-                remedy,
-            ));
+            let mut lack = of_next(self.lack(next));
+            if next != running {
+                lack.remedy += &format!(", or remove linux-image-{next}");
+            }
+            return Some(lack);
         };
         if !self.0.join(format!("boot/{KERNEL}{next}")).exists() {
             let remedy = format!("run `apt reinstall` for the package of /boot/{KERNEL}{next}");
@@ -266,41 +278,17 @@ impl Root<'_> {
             let text = format!("{boots}, and its entry in GRUB loads no initramfs");
             return Some(Obstacle::new("no-initramfs", text, "run `update-grub`"));
         }
-        let lockdown = self.text("sys/kernel/security/lockdown");
-        let enforced = self.text("sys/module/module/parameters/sig_enforce");
-        let is_required = machine::requires_signatures(&lockdown, &enforced)
-            || entry.is_some_and(|e| e.has_any(&ENFORCE));
-        // The signature of a module that somebody has compressed is not examined.
-        if !is_required || module.extension()? != "ko" {
-            return None;
-        }
-        let Some(signature) = module_file::signature(module) else {
-            let remedy = format!(
-                "run `dpkg-reconfigure unum-modules-{next}`, and the commands that it prints"
-            );
-            return Some(Obstacle::new(
-                SIGNATURE,
-                format!("{boots}, and will refuse the module ssi, which is not signed"),
-                remedy,
-            ));
-        };
-        let has_key = |list: &&str| module_file::has_signer(&self.bytes(list), &signature);
-        if ENROLLED.iter().any(has_key) {
-            return None;
-        }
-        let file = OWN_KEYS.into_iter().find(has_key);
-        let file = file.map_or_else(|| "CERTIFICATE".to_owned(), |file| format!("/{file}"));
-        let remedy = format!(
-            "run `mokutil --import {file}`, drain and reboot the node, and choose \"Enroll MOK\" at its console"
-        );
-        let text = format!("{boots}, and will refuse the module ssi, whose key is not enrolled");
-        Some(Obstacle::new(SIGNATURE, text, remedy))
+        let is_required = self.requires_signatures() || entry.is_some_and(|e| e.has_any(&ENFORCE));
+        let refusal = is_required.then(|| self.refusal(next, module)).flatten();
+        refusal
+            .or_else(|| self.failed_test(next, module))
+            .map(of_next)
     }
 
     /// Why a machine needs a reboot although it keeps its kernel, for which `module` is installed.
     fn other_need(&self, running: &str, module: Option<PathBuf>) -> Option<String> {
         let loaded = self.bytes(LOADED_MODULE);
-        let installed = module.and_then(|file| module_file::build_id(&file));
+        let installed = module.and_then(|file| module_file::read(&file)?.build_id);
         if !loaded.is_empty() && installed.is_some_and(|id| id != loaded) {
             return Some("another module ssi is installed than the one that is loaded".to_owned());
         }
@@ -329,6 +317,7 @@ fn wrong_entry(menu: &str, entry: Option<&Linux>) -> Option<Obstacle> {
 }
 
 /// Compares two releases, their numbers as numbers. One that goes on where the other ends is newer, unless it goes on with `~`.
+/// Debian's rebuild `6.12.74+deb13+1-amd64` is newer than `6.12.74+deb13-amd64`.
 fn compare(a: &str, b: &str) -> Ordering {
     let (a_number, a_rest) = number(a);
     let (b_number, b_rest) = number(b);
@@ -336,7 +325,8 @@ fn compare(a: &str, b: &str) -> Ordering {
     let weight = |c: Option<char>| match c {
         Some('~') => 0,
         None => 1,
-        Some(c) => u32::from(c) + 1,
+        Some('-') => 2,
+        Some(c) => u32::from(c) + 3,
     };
     let (mut a, mut b) = (a_rest.chars(), b_rest.chars());
     let next = (a.next(), b.next());
@@ -354,202 +344,4 @@ fn number(text: &str) -> (u64, &str) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_of_releases_count_as_numbers() {
-        let mut all = [
-            "7.10.0+deb13-amd64",
-            "7.3.4+deb13-amd64",
-            "7.3.4+deb13-amd64-rt",
-            "7.3~rc2-amd64",
-            "7.3-amd64",
-            "7.3.12+deb13-amd64",
-        ];
-        all.sort_by(|a, b| compare(a, b));
-        let expected = [
-            "7.3~rc2-amd64",
-            "7.3-amd64",
-            "7.3.4+deb13-amd64",
-            "7.3.4+deb13-amd64-rt",
-            "7.3.12+deb13-amd64",
-            "7.10.0+deb13-amd64",
-        ];
-        assert_eq!(all, expected);
-    }
-
-    /// Returns a function that writes a file or link of a machine with Linux 7.3.4, and tells the facts after that.
-    fn machine() -> impl Fn(&str, &[u8]) -> Kernel {
-        let root = tempfile::tempdir().unwrap();
-        let put = move |path: &str, bytes: &[u8]| {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            match bytes.strip_prefix(b"-> ") {
-                Some(to) => std::os::unix::fs::symlink(str::from_utf8(to).unwrap(), path).unwrap(),
-                None => fs::write(path, bytes).unwrap(),
-            }
-            Root(root.path()).facts()
-        };
-        let empty = put("proc/sys/kernel/osrelease", b"7.3.4-amd64\n");
-        assert_eq!((empty.next, empty.obstacle), (None, None));
-        put("boot/vmlinuz-7.3.4-amd64", b"");
-        let listed = put(
-            "lib/modules/7.3.4-amd64/modules.dep",
-            b"updates/ssi.ko: kernel/net/tls/tls.ko.xz\n",
-        );
-        assert!(listed.obstacle.is_some());
-        let whole = put(MODULE, b"");
-        assert_eq!(
-            (whole.obstacle, whole.needs_reboot, whole.outdated),
-            (None, None, false)
-        );
-        put
-    }
-
-    const MODULE: &str = "lib/modules/7.3.4-amd64/updates/ssi.ko";
-
-    #[test]
-    fn a_kernel_without_the_module_is_named() {
-        let put = machine();
-        put(
-            "lib/modules/7.3.12-amd64/modules.dep",
-            b"kernel/x/ssit.ko: updates/ssi.ko\nupdates/ssi_proc.ko:\n",
-        );
-        put("lib/modules/7.3.12-amd64/updates/ssi_proc.ko", b"");
-        let newer = put("boot/vmlinuz-7.3.12-amd64", b"");
-        assert!(newer.outdated && newer.needs_reboot.is_some());
-        assert_eq!(
-            newer.obstacle.unwrap(),
-            "Linux 7.3.12-amd64 boots next, and has no module ssi"
-        );
-        let pinned = put(
-            "boot/grub/grub.cfg",
-            b"menuentry a {\nlinux /vmlinuz-7.3.4-amd64\n}",
-        );
-        assert_eq!(
-            (pinned.obstacle, pinned.needs_reboot, pinned.outdated),
-            (None, None, true)
-        );
-    }
-
-    #[test]
-    fn a_kernel_that_would_not_boot_needs_no_reboot() {
-        let put = machine();
-        let needs = |path, bytes| put(path, bytes).needs_reboot.is_some();
-        assert!(needs("run/reboot-required", b""));
-        assert!(needs(
-            "run/reboot-required.pkgs",
-            b"linux-image-7.3.4-amd64"
-        ));
-        assert!(!needs(
-            "run/reboot-required.pkgs",
-            b"linux-image-6.12.9-amd64\n"
-        ));
-        assert!(needs(
-            "run/reboot-required.pkgs",
-            b"linux-image-6.12.9-amd64\ndbus\n"
-        ));
-    }
-
-    #[test]
-    fn a_machine_that_would_not_come_back_has_an_obstacle() {
-        let put = machine();
-        let obstacle = |path, bytes: &[u8]| put(path, bytes).obstacle.unwrap_or_default();
-        assert!(obstacle("boot/initrd.img-7.3.4-amd64", b"").ends_with("no initramfs"));
-        assert_eq!(obstacle("boot/initrd.img-7.3.4-amd64", b"x"), "");
-        assert_eq!(obstacle("etc/systemd/system/ssid.service", b""), "");
-        assert!(
-            obstacle("run/systemd/units/invocation:ssid.service", b"").ends_with("not enabled")
-        );
-        assert_eq!(
-            obstacle(
-                "etc/systemd/system/multi-user.target.wants/ssid.service",
-                b""
-            ),
-            ""
-        );
-        assert!(
-            obstacle("boot/grub/grub.cfg", b"menuentry a {\nfwsetup\n}").ends_with("not for Linux")
-        );
-    }
-
-    #[test]
-    fn all_of_the_entry_counts() {
-        let put = machine();
-        put("boot/initrd.img-7.3.4-amd64", b"x");
-        put("vmlinuz", b"-> boot/vmlinuz-8");
-        put("lib/modules/9/modules.dep", b"ssi.ko:");
-        put("lib/modules/9/ssi.ko", b"");
-        let boots = |linux: &str| {
-            let menu = format!("menuentry a {{\nlinux /vmlinuz{linux}\n}}");
-            put("boot/grub/grub.cfg", menu.as_bytes()).obstacle
-        };
-        for (linux, expected) in [
-            ("-7.3.4-amd64 ro single\ninitrd /i", "recovery mode"),
-            ("-7.3.4-amd64 lockdown=integrity\ninitrd /i", "not signed"),
-            ("-7.3.4-amd64", "loads no initramfs"),
-            ("-9\ninitrd /i", "missing in /boot"),
-            ("\ninitrd /i", "8 boots next, and has no module ssi"),
-        ] {
-            assert!(
-                boots(linux).is_some_and(|o| o.ends_with(expected)),
-                "{linux}"
-            );
-        }
-        assert_eq!(boots("-7.3.4-amd64 ro quiet\ninitrd /i"), None);
-        put(
-            "boot/grub/custom.cfg",
-            b"menuentry b {\nlinux /vmlinuz-6\n}",
-        );
-        assert_eq!(put("boot/grub/grubenv", b"next_entry=b").next.unwrap(), "6");
-    }
-
-    #[test]
-    fn a_file_that_dpkg_unpacks_is_no_kernel() {
-        let kernel = machine()("boot/vmlinuz-7.3.8-amd64.dpkg-new", b"");
-        assert_eq!((kernel.obstacle, kernel.outdated), (None, false));
-    }
-
-    #[test]
-    fn a_masked_service_does_not_start() {
-        let put = machine();
-        put("run/systemd/units/invocation:ssid.service", b"");
-        put("etc/systemd/system/a.target.wants/ssid.service", b"");
-        let masked = put("etc/systemd/system/ssid.service", b"-> /dev/null");
-        assert_eq!(masked.reason.unwrap(), "not-enabled");
-    }
-
-    #[test]
-    fn secure_boot_needs_a_signature_with_an_enrolled_key() {
-        let put = machine();
-        let obstacle = |path, bytes: &[u8]| put(path, bytes).obstacle.unwrap_or_default();
-        assert!(
-            obstacle("sys/kernel/security/lockdown", b"none [integrity]").ends_with("not signed")
-        );
-        // The kernel's sign-file has signed a short file. Both certificates have the same name, as all those of DKMS do.
-        assert!(
-            obstacle(MODULE, include_bytes!("next_kernel/recorded/signed"))
-                .ends_with("not enrolled")
-        );
-        let mut list = [
-            &[0; 44][..],
-            include_bytes!("next_kernel/recorded/other.der"),
-            &[0; 44],
-        ]
-        .concat();
-        assert!(obstacle(ENROLLED[0], &list).ends_with("not enrolled"));
-        put(
-            OWN_KEYS[0],
-            include_bytes!("next_kernel/recorded/other.der"),
-        );
-        let kernel = put(
-            OWN_KEYS[1],
-            include_bytes!("next_kernel/recorded/signer.der"),
-        );
-        assert!(kernel.remedy.unwrap().contains("--import /var/lib/dkms/"));
-        assert_eq!(kernel.reason.unwrap(), SIGNATURE);
-        list.extend(include_bytes!("next_kernel/recorded/signer.der"));
-        assert_eq!(obstacle(ENROLLED[0], &list), "");
-    }
-}
+mod tests;

@@ -214,10 +214,10 @@ fn kernel(seen: &Seen, found: &mut Findings) {
                 WARNING,
                 node,
                 &text,
-                "make sure that it is one for which unum-modules is installed",
+                "make sure that it is one that has the module ssi",
             );
         } else if let Some(text) = stays_outdated(&seen.state, node, &kernel) {
-            let remedy = "run `apt upgrade` and `update-grub` there, and look at GRUB_DEFAULT in /etc/default/grub";
+            let remedy = "install the same series of kernels on all nodes, run `apt upgrade` and `update-grub` there, and look at GRUB_DEFAULT in /etc/default/grub";
             found.add(WARNING, node, &text, remedy);
         }
     }

@@ -7,7 +7,7 @@
 //! program a connection that was reset. Everything here blocks.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use nix::time::ClockId;
@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use ssi::proto::uapi::{ConnectionEnds, MAX_GATED};
 use unum_api::subordinate::charged;
 
-use super::Images;
 use super::error::{Result, unavailable};
 use super::store::{CONNECTIONS, Claim, LOST_CONNECTIONS, Store};
+use super::{Images, lock};
 use crate::base::clock::now_ms;
 use crate::base::command;
 use crate::base::config::Config;
@@ -42,6 +42,13 @@ const IFA_F_TEMPORARY: u32 = 1;
 
 /// When this daemon has set the gate, at its start.
 static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+/// How long the self-test has held up the resumes of this boot.
+static EXCUSED: Mutex<Duration> = Mutex::new(Duration::ZERO);
+
+/// Extends the deadlines of all connections that have waited since an earlier boot.
+pub(super) fn excuse(delay: Duration) {
+    *lock(&EXCUSED) += delay;
+}
 
 /// A time by a clock that nobody sets. The system time may be wrong at a boot, and be corrected later.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -131,17 +138,18 @@ impl Waiting {
         parsed.filter(|waiting| (1..=FORMAT).contains(&waiting.format))
     }
 
-    fn left_ms(&self, now: &Uptime) -> u64 {
+    fn left_ms(&self, now: &Uptime, excused: Duration) -> u64 {
+        let excused_ms = excused.as_millis().try_into().unwrap_or(0);
         WAITS_FOR_MS.saturating_sub(match &self.parked_at {
             Some(then) if then.boot == now.boot => now.ms.saturating_sub(then.ms),
-            Some(_) => now.ms,
+            Some(_) => now.ms.saturating_sub(excused_ms),
             None => now_ms().saturating_sub(self.parked_ms),
         })
     }
 
     /// Shuts the gate for the rest of their time, if they may still go on. Returns whether it is shut.
     fn shut_gate(&self) -> bool {
-        let left_ms = self.left_ms(&Uptime::now());
+        let left_ms = self.left_ms(&Uptime::now(), *lock(&EXCUSED));
         left_ms > 0
             && !self.machine.differs(&Machine::this())
             && gate::shut(&ends_of(&self.connections), Duration::from_millis(left_ms))
@@ -300,7 +308,7 @@ impl Images {
         let mut lost = waiting.connections;
         loop {
             lost.retain(|one| !is_shut || !one.has_route());
-            if !is_shut || lost.is_empty() || STARTED.elapsed() > NETWORK_IN {
+            if !is_shut || lost.is_empty() || STARTED.elapsed() > NETWORK_IN + *lock(&EXCUSED) {
                 break;
             }
             std::thread::sleep(Duration::from_millis(500));
@@ -349,12 +357,15 @@ mod tests {
         let then = waiting.parked_at.clone().unwrap();
         let left = |boot: &str, ms| {
             let boot = boot.to_owned();
-            waiting.left_ms(&Uptime { boot, ms })
+            waiting.left_ms(&Uptime { boot, ms }, Duration::ZERO)
         };
         assert_eq!(left(&then.boot, then.ms + 5), WAITS_FOR_MS - 5);
         assert_eq!(left(&then.boot, then.ms + WAITS_FOR_MS), 0);
         assert_eq!(left("the next", 5), WAITS_FOR_MS - 5);
         assert_eq!(left("the next", WAITS_FOR_MS), 0);
+        let (boot, ms) = ("the next".to_owned(), WAITS_FOR_MS);
+        let after_test = waiting.left_ms(&Uptime { boot, ms }, Duration::from_secs(7));
+        assert_eq!(after_test, 7000);
     }
 
     #[test]

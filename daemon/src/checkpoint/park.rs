@@ -20,6 +20,7 @@ use super::{Images, lock};
 use crate::base::machine;
 use crate::base::turns::Turns;
 use crate::migration::plan::capacity::room_of;
+use crate::this_node::blocking;
 
 /// How long a program that cannot be resumed after a boot is tried again: file servers and directory services may be late.
 const RESUME_IN: Duration = Duration::from_mins(3);
@@ -72,8 +73,11 @@ impl Images {
     }
 
     /// Nothing is restarted any more. Waits for what is, so that it is parked again.
-    pub(crate) async fn shut_down(&self) {
+    pub(crate) async fn shut_down(self: &Arc<Self>) {
         self.is_shutting_down.store(true, SeqCst);
+        // The next boot must not take this for a crash in the self-test.
+        let this = Arc::clone(self);
+        drop(blocking(move || this.proof.end_test(None)).await);
         let until = Instant::now() + RESUME_IN;
         while !lock(&self.ids.starting).is_empty() && Instant::now() < until {
             tokio::time::sleep(REPORT_EVERY).await;

@@ -226,7 +226,9 @@ impl Images {
             is_dry: ask.is_dry,
             ..Order::new(vec![ask.about.pid], user, purpose)
         };
-        if matches!(ask.deed(), Deed::Suspend | Deed::Checkpoint | Deed::Protect) {
+        if matches!(ask.deed(), Deed::Suspend | Deed::Checkpoint | Deed::Protect)
+            && !self.proof.is_about_subject(user, ask)
+        {
             features::require(Feature::Checkpoints)?;
         }
         Ok(match ask.deed() {
@@ -252,6 +254,7 @@ impl Images {
             Deed::Protect => answer(self.protect(user, ask)?),
             Deed::Restart => {
                 let _permit = self.enter(user)?;
+                self.must_be_proven(ask)?;
                 let (claim, head) = self.get(user, ask, file)?;
                 if head.purpose() == Purpose::Files {
                     return Ok(answer([self.put_files(&claim, head, &ask.files)?]));

@@ -41,10 +41,7 @@ pub(super) fn lacks_unit() -> Error {
 
 /// The series of the kernel that boots next, like 0x703 for 7.3.
 pub(super) fn next_series() -> Option<u32> {
-    let release = next_kernel::facts().next?;
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
-    let mut next = || numbers.next()?.parse::<u8>().ok().map(u32::from);
-    Some(next()? << 8 | next()?)
+    next_kernel::series(&next_kernel::facts().next?)
 }
 
 /// The ID of the process or thread in whose directory of `/proc` a path lies.

@@ -18,6 +18,7 @@ use super::record::{Accept, Halt, Options, Record, Run, Schedule, Step, Turn};
 use super::window::Window;
 use super::{Rebooter, trouble_among};
 use crate::base::clock::now_ms;
+use crate::base::next_kernel::series;
 use crate::load::outlook;
 use crate::process::service::Service;
 use crate::this_node::blocking;
@@ -209,8 +210,13 @@ impl Rebooter {
             if with_drains {
                 let harm = Harm::of_drain(&self.drainer, turn.node, &run.options, true).await;
                 node.obstacles.extend(harm.obstacles(run.options.accept));
+                let is_older = |next: &String| series(next) < series(&kernel.running);
+                let goes_back = kernel.next.filter(is_older).map(|next| {
+                    format!("programs that were started on a newer series than {next} would not come back")
+                });
                 let notes = [
                     need,
+                    goes_back,
                     Some(format!("{} would move", harm.moved)),
                     harm.summary(),
                 ];

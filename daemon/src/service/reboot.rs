@@ -52,6 +52,8 @@ impl Caller {
             problems: checks.then(|| {
                 missing
                     .into_iter()
+                    .chain(images.proof_problem())
+                    .chain(next_kernel::failed_builds())
                     .chain(images.shutdown_problems())
                     .collect()
             }),

@@ -26,7 +26,7 @@ pub fn tests() -> Vec<Test> {
 /// It goes to each other node, and ends the warnings.
 pub(super) fn passes(cluster: &Cluster) -> Result<()> {
     let script = format!(
-        r#"{WARNS}
+        r#"rm -rf /var/cache/unum; {WARNS}
         others=$(ssictl node ls | grep -cw up || true)
         check() {{ ssictl check || true; }}
         [ $others = 0 ] || check | grep 'warning  *selftest .* n1 '
@@ -68,5 +68,7 @@ fn finds_defects(cluster: &Cluster) -> Result<()> {
         let script = format!("refused '{words}' {RUN}; {WARNS}; {LEAVES_NOTHING}");
         sh(cluster, N1, &script)?;
     }
-    cluster.reload("break=0")
+    cluster.reload("break=0")?;
+    // The parameter is no part of the build, which has to be cleared of the failure.
+    sh(cluster, N1, RUN).map(drop)
 }

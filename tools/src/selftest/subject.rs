@@ -18,12 +18,11 @@ use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{Pid, kill_process};
 use serde::Serialize;
 use unum_api::checkpoint::RemoveImageParameters;
+use unum_api::proof::{SUBJECT, SUBJECT_UID};
 
 use crate::ask;
 use crate::fail::Fail;
 
-const PROGRAM: &str = "ssi-selftest";
-const NOBODY: u32 = 65_534;
 /// Longest time for its start, and for each check.
 const ANSWER_IN: Duration = Duration::from_secs(300);
 const MAX_ANSWER_BYTES: u64 = 16 << 10;
@@ -51,18 +50,18 @@ impl<'a> Subject<'a> {
     pub(super) fn start(socket: &'a Path, memory: u64) -> Result<Self, Fail> {
         let directory = nix::unistd::mkdtemp("/var/tmp/unum-selftest.XXXXXX")
             .map_err(|e| Fail::said(format!("cannot make a directory in /var/tmp: {e}"), ""))?;
-        let mut command = Command::new(unum_api::helper(PROGRAM));
+        let mut command = Command::new(unum_api::helper(SUBJECT));
         command.arg(memory.to_string()).env_clear().arg(&directory);
-        command.uid(NOBODY).gid(NOBODY).process_group(0);
+        command.uid(SUBJECT_UID).gid(SUBJECT_UID).process_group(0);
         command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped());
-        let child = chown(&directory, Some(NOBODY), Some(NOBODY))
+        let child = chown(&directory, Some(SUBJECT_UID), Some(SUBJECT_UID))
             .and_then(|()| command.spawn())
             .map_err(|e| {
                 fs::remove_dir(&directory).ok();
-                Fail::unrunnable(PROGRAM, &e)
+                Fail::unrunnable(SUBJECT, &e)
             })?;
         SigSet::from_iter(DEFERRED).thread_block().ok();
         let mut subject = Self {

@@ -30,6 +30,8 @@ struct State {
     in_systemd: usize,
     /// Why the last attempt for each image has failed.
     failures: BTreeMap<String, String>,
+    /// Why no attempt begins.
+    held: Option<String>,
 }
 
 /// It is open unless images are awaited.
@@ -40,9 +42,18 @@ pub(in crate::checkpoint) struct Barrier {
 }
 
 impl Barrier {
-    /// Has cron and logins wait, too.
-    pub(super) fn delay_logins(&self) {
-        lock(&self.state).delays_logins = true;
+    /// Says whether cron and logins wait, too.
+    pub(super) fn delay_logins(&self, they_wait: bool) {
+        lock(&self.state).delays_logins = they_wait;
+    }
+
+    /// Says why no attempt begins, or that they do.
+    pub(super) fn hold(&self, why: Option<String>) {
+        lock(&self.state).held = why;
+    }
+
+    pub(super) fn held(&self) -> Option<String> {
+        lock(&self.state).held.clone()
     }
 
     pub(super) fn delays_logins(&self) -> bool {

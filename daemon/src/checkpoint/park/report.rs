@@ -82,11 +82,15 @@ fn item_of(report: &Progress) -> Option<BootItem> {
     }
 }
 
-/// `failure` is that of the last attempt to resume it.
-fn waiting(head: &Head, failure: Option<String>) -> BootItem {
+/// `failure` is that of the last attempt to resume it, and `held` says why none begins.
+fn waiting(head: &Head, failure: Option<String>, held: Option<String>) -> BootItem {
     let failure = failure.filter(|_| head.trouble.is_empty());
     let text = match failure.as_deref().unwrap_or(&head.trouble) {
-        "" => format!("{}: it is being resumed", head.comm),
+        "" => format!(
+            "{}: {}",
+            head.comm,
+            held.as_deref().unwrap_or("it is being resumed")
+        ),
         MAY_HAVE_RUN => format!("{}: its resume was cut off, and {MAY_HAVE_RUN}", head.comm),
         why => format!("{}: {why}; then run `ssictl resume {}`", head.comm, head.id),
     };
@@ -252,7 +256,7 @@ impl Images {
         items.extend(
             parked
                 .iter()
-                .map(|head| waiting(head, self.barrier.failure(&head.id))),
+                .map(|head| waiting(head, self.barrier.failure(&head.id), self.barrier.held())),
         );
         items.extend(of_mounts);
         LastBootReply {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ssi::proto::uapi::Reason;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use unum_api::failure::Failure;
 
 use super::{ALONE_FOR, RESUME_IN, at_once, new_turns};
@@ -21,6 +21,7 @@ use crate::base::user::User;
 use crate::base::{command, user_records};
 use crate::checkpoint::connections::open_gate;
 use crate::checkpoint::error::{Result, declined};
+use crate::checkpoint::proof::Held;
 use crate::checkpoint::store::Claim;
 use crate::checkpoint::units::Units;
 use crate::checkpoint::{Images, hooks, lock, on_thread};
@@ -45,6 +46,10 @@ const AGAIN: Duration = Duration::from_secs(5);
 const STORE_AGAIN: Duration = Duration::from_secs(2);
 /// How long a start waits for another one of the same image.
 const ATTEMPT_IN: Duration = Duration::from_secs(90);
+/// The time between two looks at a self-test that has no good result yet.
+const PROOF_AGAIN: Duration = Duration::from_secs(2);
+/// How long logins wait for a self-test that has no quorum.
+const QUORUM_IN: Duration = Duration::from_mins(1);
 /// Ends when systemd starts nothing but what waits for the resume. A program may need the machine's database at once.
 const AWAIT_SERVICES: &str = r#"while systemctl list-jobs | grep -v ssid-resume | grep -q "start *running"; do sleep 1; done"#;
 const SERVICES_IN_S: &str = "40";
@@ -64,7 +69,7 @@ impl Images {
     pub(super) fn delay_logins(&self) {
         let is_due = !self.due().is_empty() || self.store.is_awaited();
         if is_due && fs::File::create_new(RESUMING).is_ok() {
-            self.barrier.delay_logins();
+            self.barrier.delay_logins(true);
             self.renew_delay();
         }
     }
@@ -92,8 +97,7 @@ impl Images {
     pub(in crate::checkpoint) async fn resume_after_boot(self: &Arc<Self>) {
         self.restore_names().await;
         self.renew_delay();
-        let due = self.due();
-        if !due.is_empty() {
+        if !self.due().is_empty() {
             // logind makes no session before logins are allowed.
             let _ = blocking(|| {
                 user_records::wait_for_mounts();
@@ -101,7 +105,9 @@ impl Images {
                 command::output([SERVICES_IN_S, "sh", "-c", AWAIT_SERVICES])
             })
             .await;
+            self.await_proof().await;
         }
+        let due = self.due();
         self.barrier.expect(due.iter().map(|head| head.id.clone()));
         let (mut work, turns, mut of_users) =
             (JoinSet::new(), Arc::new(new_turns()), BTreeMap::new());
@@ -127,10 +133,43 @@ impl Images {
         work.join_all().await;
     }
 
-    /// Lets users log in, and waits for the kept services that are tried again, as when their disk is late. A new start would outdate them.
-    async fn hold_services(self: &Arc<Self>) {
-        let until = Instant::now() + RESUME_IN;
-        let are_due = |this: Arc<Self>| {
+    /// Waits until the kernel has proven itself, or no program is due any more. Only an administrator ends the wait after a failure.
+    /// Users log in then, but kept services go on waiting.
+    async fn await_proof(self: &Arc<Self>) {
+        let began = Instant::now();
+        while !self.due().is_empty() {
+            let mut proving = Box::pin(self.prove());
+            let proven = loop {
+                match timeout(PROOF_AGAIN, &mut proving).await {
+                    Ok(proven) => break proven,
+                    Err(_) => self.continue_delay(),
+                }
+            };
+            let Err(held) = proven else { break };
+            self.barrier.hold(Some(held.to_string()));
+            let is_brief = matches!(held, Held::NoQuorum) && began.elapsed() < QUORUM_IN;
+            match is_brief || self.admit_logins().await {
+                true => self.continue_delay(),
+                false => {
+                    self.barrier.delay_logins(false);
+                    let _ = fs::remove_file(RESUMING);
+                }
+            }
+            sleep(PROOF_AGAIN).await;
+        }
+        self.barrier.hold(None);
+    }
+
+    /// Renews the delay if it is not over, even if an earlier daemon has begun it.
+    fn continue_delay(&self) {
+        self.barrier.delay_logins(Path::new(RESUMING).exists());
+        self.renew_delay();
+    }
+
+    /// Lets users log in. Returns whether a kept service waits for its resume. A new start would outdate its image.
+    async fn admit_logins(self: &Arc<Self>) -> bool {
+        let this = Arc::clone(self);
+        let admit = move || {
             if fs::read_link(NOLOGIN).is_ok_and(|target| target == Path::new(RESUMING)) {
                 let _ = fs::remove_file(NOLOGIN);
             }
@@ -140,9 +179,14 @@ impl Images {
                 .filter_map(units)
                 .any(|all| all.have_marker(&this.units))
         };
+        blocking(admit).await.unwrap_or(false)
+    }
+
+    /// Lets users log in, and waits for the kept services that are tried again, as when their disk is late.
+    async fn hold_services(self: &Arc<Self>) {
+        let until = Instant::now() + RESUME_IN;
         while Instant::now() < until && !self.is_shutting_down.load(SeqCst) {
-            let this = Arc::clone(self);
-            if !blocking(move || are_due(this)).await.unwrap_or(false) {
+            if !self.admit_logins().await {
                 return;
             }
             self.renew_delay();

@@ -257,6 +257,8 @@ impl Images {
         }
         match record.decide(&seen) {
             Action::Wait | Action::Search => Ok(()),
+            // The time for its restart begins after the self-test.
+            Action::Start if self.is_of_other_boot(record) && !self.is_proven() => Ok(()),
             Action::Keep | Action::Start => {
                 self.begin_job(record);
                 Ok(())
@@ -276,6 +278,11 @@ impl Images {
             Action::Write(next) => self.set_record(pid, revision, Some(next)).await,
             Action::Delete => self.set_record(pid, revision, None).await,
         }
+    }
+
+    fn is_of_other_boot(&self, record: &Record) -> bool {
+        let head = self.store.head(&record.image);
+        head.is_some_and(|head| head.boot != self.boot)
     }
 
     /// The images of programs that are no longer protected, or have gone back since.
