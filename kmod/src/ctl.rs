@@ -184,6 +184,12 @@ fn handle(req: &Request<'_>) -> Result {
         Cmd::WriteAhead => stored::write_ahead(req, &a),
         Cmd::Protect => stored::protect(req, &a),
         Cmd::Why => why(req, &a),
+        Cmd::Ps if a.get(Attr::Alone).is_some() => {
+            match process::homes::is_older(a.u32(Attr::Pid)?) {
+                true => answer(req, |w| w.bytes(Attr::Alone, &[])),
+                false => req.answer(&[]),
+            }
+        }
         Cmd::Ps => {
             let after = if a.get(Attr::Pid).is_some() {
                 a.u32(Attr::Pid)?

@@ -115,6 +115,7 @@ impl kernel::Module for Ssi {
         capture::converting::init();
         files::own::aliasing::init();
         process::processes::init();
+        process::homes::misplaced::init();
         memory::pager::pagers::init();
         memory::pager::by_pid::init();
         memory::pager::assemblies::init();

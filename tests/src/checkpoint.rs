@@ -8,6 +8,7 @@ mod kept;
 mod lived_in;
 pub mod login;
 mod logs;
+mod older;
 mod owners;
 mod park;
 mod pause;
@@ -108,6 +109,7 @@ pub fn tests() -> Vec<Test> {
         .chain(kept::tests())
         .chain(park::tests())
         .chain(pause::tests())
+        .chain(older::tests())
         .chain(reboot::tests())
         .chain(unnoticed::tests())
         .chain(resumable::tests())

@@ -150,7 +150,7 @@ pub fn hint(reason: Reason) -> &'static str {
         Reason::None => "",
         Reason::NoProcess => "`ssictl ps` lists the processes of the cluster",
         Reason::TooOld => {
-            "it was started before its machine became a node; start it again to make it movable"
+            "it was started before its machine became a node, or by a shell that was; start it again in a new login to make it movable"
         }
         Reason::KernelThread => "kernel threads stay where they are",
         Reason::Moving => "wait for the move that is under way",

@@ -7,6 +7,8 @@ use std::fs;
 use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
+use std::sync::Arc;
+
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
@@ -21,16 +23,33 @@ use crate::placement::admission::admit_arrival;
 use crate::process::programs::is_person;
 use crate::process::service::Service;
 use crate::process::{cgroup_limits, proc};
+use crate::this_node::ThisNode;
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::{Bounds, Head, Purpose};
 
 impl Images {
+    /// Whether a process here is from before this machine was a node, or older than the module.
+    pub(super) async fn is_older(&self, pid: u32) -> bool {
+        !self.here.own.allocates(pid) && self.here.module.is_older(pid).await.unwrap_or(false)
+    }
+
+    /// Whether an image has such processes. No node answers for their PIDs.
+    pub(super) fn is_of_single_server(&self, request: &Prepare) -> bool {
+        let is_free = |node: &Arc<ThisNode>| {
+            node.own() != NodeId::ALONE && node.peer(NodeId::ALONE).is_none()
+        };
+        request.home == u32::from(NodeId::ALONE.get())
+            && self.here.node.as_ref().is_none_or(is_free)
+    }
+
     /// The home of a stored program. The PIDs of a single server stay its own when it joins a cluster.
-    pub(super) fn home_of(&self, head: &Head) -> NodeId {
+    fn home_of(&self, head: &Head, request: &Prepare) -> NodeId {
         let counts = |home: &NodeId| {
             self.is_of_other_node(head) || *home != NodeId::ALONE && self.here.node.is_some()
         };
-        NodeId::of_pid(head.pid)
+        let single = self.is_of_single_server(request).then_some(NodeId::ALONE);
+        single
+            .or(NodeId::of_pid(head.pid))
             .filter(counts)
             .unwrap_or(self.here.own)
     }
@@ -55,7 +74,7 @@ impl Images {
         if head.purpose() == Purpose::Parked {
             return Ok(());
         }
-        let home = self.home_of(head);
+        let home = self.home_of(head, request);
         self.must_host(home, &request.uids)?;
         if let Some(others) = request
             .needs

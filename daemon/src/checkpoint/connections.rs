@@ -195,6 +195,7 @@ pub(super) fn set_gate(store: &Store) {
 pub fn shut_gate_at_boot(config: &Config) {
     let store = Store::of_machine(config);
     store.await_mount(STORE_IN, false);
+    super::park::low_ids::pass_over(&store);
     let parked = store.heads().into_iter();
     let parked = parked.filter(|head| is_parked(&store, &head.id));
     let all = Vec::from_iter(parked.filter_map(|head| Waiting::read(&store, &head.id)));

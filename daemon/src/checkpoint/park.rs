@@ -5,6 +5,7 @@
 pub(super) mod ahead;
 pub(super) mod barrier;
 mod forecast;
+pub(super) mod low_ids;
 mod queue;
 mod report;
 mod resume;

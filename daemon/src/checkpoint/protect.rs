@@ -152,8 +152,8 @@ impl Images {
         if !user.is_admin && !proc::belongs_to(pid, user.uid) {
             return Err(Failure::NotPermitted(pid).into());
         }
-        if self.here.node.is_some() && !self.here.own.allocates(pid) && NodeId::ALONE.allocates(pid)
-        {
+        let is_older = !self.here.own.allocates(pid) && NodeId::ALONE.allocates(pid);
+        if self.here.node.is_some() && (is_older || wait(self.is_older(pid))) {
             return Err(declined(
                 "protected",
                 "it is older than this node's membership, so its PID may be in use on the others: start it anew",

@@ -98,7 +98,8 @@ impl Images {
             .map_err(|e| failure(pid, e))?;
         Ok(record.map_or(
             NodeId::of_pid(pid).is_none_or(|home| [self.here.own, NodeId::ALONE].contains(&home))
-                || self.here.node.is_none(),
+                || self.here.node.is_none()
+                || self.is_older(pid).await,
             |r| r.state.get() != STATE_AWAY,
         ) && runs(pid))
     }

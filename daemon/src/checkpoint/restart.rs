@@ -82,7 +82,7 @@ impl Drop for Starting<'_> {
 }
 
 impl Images {
-    fn must_run_nowhere(&self, head: &Head, force: bool) -> Result<()> {
+    fn must_run_nowhere(&self, head: &Head, is_single: bool, force: bool) -> Result<()> {
         let taken = |pid: u32, by: &str, place: &str| {
             declined(
                 "pid-in-use",
@@ -116,13 +116,9 @@ impl Images {
             Stat::of(*pid).is_some_and(|s| [s.group, s.session].contains(&head.pid))
                 && !is_keeper(*pid)
         };
-        while let Some(pid) = self
-            .here
-            .own
-            .allocates(head.pid)
-            .then(|| proc::all().find(holds))
-            .flatten()
-        {
+        let is_own = self.here.own.allocates(head.pid)
+            || is_single && head.boot == self.boot && self.here.node.is_none();
+        while let Some(pid) = is_own.then(|| proc::all().find(holds)).flatten() {
             if Instant::now() > until {
                 return Err(taken(
                     head.pid,
@@ -136,7 +132,7 @@ impl Images {
             .here
             .node
             .as_ref()
-            .filter(|_| !NodeId::ALONE.allocates(head.pid))
+            .filter(|_| !is_single && !NodeId::ALONE.allocates(head.pid))
         else {
             return Ok(());
         };
@@ -288,7 +284,8 @@ impl Images {
                 "it has processes with other rights than yours: ask an administrator",
             ));
         }
-        self.must_run_nowhere(head, ask.force)?;
+        let is_single = self.is_of_single_server(&request);
+        self.must_run_nowhere(head, is_single, ask.force)?;
         // The rights of an administrator say nothing about those of the user.
         let bounds = ask
             .bounds
@@ -437,7 +434,9 @@ impl Images {
         notes.extend(said);
         drop(turn);
         self.outdate(|other| other.id != head.id && summary.pids.contains(&other.pid));
-        self.note_restarted(&summary.pids);
+        if !is_single {
+            self.note_restarted(&summary.pids);
+        }
         wait(self.reserve_ids());
         if !goes_back {
             // A move to or from an edge node has no image in this store.

@@ -148,7 +148,14 @@ impl Drainer {
         let detached = BTreeSet::from_iter(detached.map(|r| r.pid.get()));
         let sharing_ipc = self.sharing_ipc(user, &programs).await?;
         let all = programs.clone();
-        let find = move || convoys(&Tables::read(), all, &detached, &sharing_ipc);
+        let find = move || {
+            convoys(
+                &Tables::read(),
+                all,
+                [&detached, &BTreeSet::new()],
+                &sharing_ipc,
+            )
+        };
         let mut convoys = Vec::new();
         for group in blocking(find)
             .await?

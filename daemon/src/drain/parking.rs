@@ -292,7 +292,7 @@ impl Drainer {
                 wrappers.contains(one) || roster.keeps_unit_of(one) || local.used_by(one).is_some()
             };
             let none = BTreeSet::new();
-            let groups = convoys(&Tables::read(), all, &none, &none).into_iter();
+            let groups = convoys(&Tables::read(), all, [&none; 2], &none).into_iter();
             let groups = groups.filter(|group| group.iter().any(|one| is_tied(&one.0)));
             let groups = groups.map(|group| group.into_iter().map(|one| one.0));
             Vec::from_iter(

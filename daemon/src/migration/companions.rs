@@ -85,17 +85,21 @@ impl Companions {
 }
 
 /// Groups the programs that use the same things, and can be in one image. The sets have the first processes of those that live
-/// without their homes, and of those that cannot take their System V objects along alone. Blocks.
+/// without their homes, of those that are older than this node, and of those that cannot take their System V objects along alone. Blocks.
 pub(crate) fn convoys(
     tables: &Tables,
     programs: Vec<Program>,
-    detached: &BTreeSet<u32>,
+    [detached, older]: [&BTreeSet<u32>; 2],
     sharing_ipc: &BTreeSet<u32>,
 ) -> Vec<Vec<(Program, Uses)>> {
     let mut alike = BTreeMap::<_, Vec<_>>::new();
     for program in programs {
         let pid = program.pid;
-        let home = (NodeId::of_pid(pid), detached.contains(&pid));
+        let home = match older.contains(&pid) {
+            true => Some(NodeId::ALONE),
+            false => NodeId::of_pid(pid),
+        };
+        let home = (home, detached.contains(&pid));
         let of_machine = program
             .service
             .clone()

@@ -31,13 +31,17 @@ impl KeptIds {
     /// # Errors
     /// When the cursor cannot be read or set.
     pub fn avoid(&self, own: NodeId) -> io::Result<()> {
-        let kept = self.lock();
-        let text = fs::read_to_string(CURSOR)?;
-        let last = text.trim().parse().map_err(io::Error::other)?;
-        match clear_of(&kept, last, &(own.first_pid()..own.end_pid())) {
-            same if same == last => Ok(()),
-            new => fs::write(CURSOR, new.to_string()),
-        }
+        avoid(&self.lock(), &(own.first_pid()..own.end_pid()))
+    }
+}
+
+/// Moves the cursor on within `range`, if some of these IDs are among the next.
+pub(crate) fn avoid(ids: &[u32], range: &Range<u32>) -> io::Result<()> {
+    let text = fs::read_to_string(CURSOR)?;
+    let last = text.trim().parse().map_err(io::Error::other)?;
+    match clear_of(ids, last, range) {
+        same if same == last => Ok(()),
+        new => fs::write(CURSOR, new.to_string()),
     }
 }
 

@@ -145,7 +145,7 @@ impl IncomingMigrations {
             boottime_ns,
         };
         let now = Clocks::now();
-        let home = check(pid, home, &files, &dirs)?;
+        let home = check(pid, (home, from == self.own), &files, &dirs)?;
         // A restart has been admitted already, and a parked guest returns to a cordoned node, too.
         let owner_node = if from == self.own { from } else { home };
         self.may_come(owner_node, &uids)?;

@@ -62,7 +62,7 @@ impl Kmod {
                 },
                 Some(libc::EEXIST) => Error::Join {
                     node,
-                    why: "a process has a PID of another node's range; the kernel log names it",
+                    why: "a process from an image has a PID of another node's range; the kernel log names it",
                 },
                 Some(libc::ERANGE) => Error::Join {
                     node,

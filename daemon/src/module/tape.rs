@@ -278,6 +278,23 @@ impl Kmod {
             .map(drop)
     }
 
+    /// Whether a process here is from before this machine was a node, and has no PID of that. The module of 0.4.0 knows of none.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn is_older(&self, pid: u32) -> Result<bool, Error> {
+        let command = Cmd::Ps;
+        let answer = self
+            .call(command, &|w| {
+                w.u32(Attr::Pid, pid)?;
+                w.u32(Attr::Most, 0)?;
+                w.bytes(Attr::Alone, &[])
+            })
+            .await?;
+        let attrs = Attrs::parse(&answer).map_err(|what| Error::Protocol { command, what })?;
+        Ok(attrs.get(Attr::Alone).is_some())
+    }
+
     /// Replaces the roots and generations of the protected families. Returns those of the frozen ones.
     ///
     /// # Errors

@@ -137,6 +137,16 @@ impl Placement {
         {
             return Ok(Route::TooOld);
         }
+        if !self.node.own().allocates(pid)
+            && self
+                .node
+                .module
+                .is_older(pid)
+                .await
+                .map_err(|e| failure(pid, e))?
+        {
+            return Ok(Route::TooOld);
+        }
         let record = self.node.module.process(pid).await;
         let record = record.map_err(|e| failure(pid, e))?;
         let route = route(self.node.own(), pid, record.as_ref(), proc::exists);

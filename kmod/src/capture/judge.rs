@@ -12,7 +12,7 @@ use super::tables::judge_tables;
 use crate::image::Misfit;
 use crate::link::Target;
 use crate::memory::pager;
-use crate::process::{processes, returned, started_on, Process, Role};
+use crate::process::{homes, processes, returned, started_on, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::uapi::{Device, Reason};
 use crate::proto::wire::since;
@@ -22,6 +22,7 @@ use crate::sys::fs::own::Inode;
 use crate::sys::fs::ring::has_registered_rings;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
+use crate::sys::probe::remote::leader_of;
 use crate::sys::task::family::family;
 use crate::sys::task::machine;
 use crate::sys::task::{self, Facts, TaskRef};
@@ -256,7 +257,14 @@ pub fn check(
     if children != Children::Move || facts.children == 0 {
         judge_tables(&[(pid, &t)])?;
     }
-    if known.is_none() && !target.takes_pid(here, pid) {
+    if known.is_none() && !homes::keeps_pid(pid, here, target) {
+        return Err(Refusal::new(Reason::TooOld));
+    }
+    // From another node, a signal to its parent or its group would go astray.
+    let leader = |of_session| leader_of(pid as i32, of_session).unwrap_or(0);
+    let relations = [facts.real_parent, leader(false), leader(true)];
+    if known.is_none() && target.stored.is_none() && relations.into_iter().any(homes::is_misplaced)
+    {
         return Err(Refusal::new(Reason::TooOld));
     }
     judge_rights(&t, target.in_unit)?;
@@ -402,7 +410,7 @@ fn judge_member(t: &TaskRef, pid: u32, here: NodeId, target: &Target) -> Judged<
     judge(&settled(t, pid), Children::Move, target)?;
     match processes::get(pid.into()).map(|p| p.role()) {
         Some(Role::Away(host)) => return Err(is_away(host)),
-        None if !target.takes_pid(here, pid) => return Err(Refusal::new(Reason::TooOld)),
+        None if !homes::keeps_pid(pid, here, target) => return Err(Refusal::new(Reason::TooOld)),
         _ => {}
     }
     judge_machine(pid, target)

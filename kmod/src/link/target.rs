@@ -51,11 +51,6 @@ impl Target {
         }
     }
 
-    /// Whether a process of the node `here` can have its PID there.
-    pub fn takes_pid(&self, here: NodeId, pid: u32) -> bool {
-        here.allocates(pid) || self.stored.is_some() && NodeId::ALONE.allocates(pid)
-    }
-
     /// Whether locks move there with their files. As long as this node lives, they are safer where they are.
     pub fn takes_locks(&self) -> bool {
         self.for_good

@@ -15,7 +15,7 @@ use crate::base::stat::{self, Counter};
 use crate::files::{KeptLocks, Leftovers};
 use crate::image::family::{self, Member};
 use crate::link;
-use crate::process::untied;
+use crate::process::{homes, untied};
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
 use crate::proto::process::Notice;
@@ -85,7 +85,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     let creator = tasks.creator(&a.expected, &a.progress)?;
     let terminals = roots::terminals(a, &image, &roots)?;
     let (trees, mut all, mut names) = match family::members(&image).map_err(|_| EBADMSG)? {
-        Some(family) => adopt_family(a, &image, family, roots, &terminals)?,
+        Some(family) => adopt_family(a, &image, home, family, roots, &terminals)?,
         None => {
             let (own_files, names) = OwnFiles::create(&image, &creator, &a.requests, &terminals)?;
             let tasks = roots.pop().ok_or(EBADMSG)?;
@@ -242,6 +242,7 @@ fn all_or_none(
 fn adopt_family(
     a: &Arc<Arriving>,
     image: &Arc<KVVec<u8>>,
+    home: NodeId,
     (members, images): (&[Member], &[u8]),
     roots: KVec<Tasks>,
     terminals: &[Arc<SessionTerminal>],
@@ -252,7 +253,7 @@ fn adopt_family(
     let tree = trees.first().ok_or(EBADMSG)?;
     let all = KVVec::with_capacity(members.len(), GFP_KERNEL)?;
     let (own_files, names) = create_files(a, images, tree, at_home, terminals)?;
-    let jobs = jobs_for(a, image, (members, images), tasks, &own_files)?;
+    let jobs = jobs_for(a, image, home, (members, images), tasks, &own_files)?;
     let all = all_or_none(side_by_side(jobs)?, all)?;
     Ok((trees, connected(&own_files, all)?, names))
 }
@@ -327,6 +328,7 @@ fn tasks_of(members: &[Member], root: Tasks, tree: &Tree) -> Result<KVVec<Tasks>
 fn jobs_for(
     a: &Arc<Arriving>,
     image: &Arc<KVVec<u8>>,
+    first_home: NodeId,
     (members, mut images): (&[Member], &[u8]),
     tasks: KVVec<Tasks>,
     own_files: &Arc<OwnFiles>,
@@ -336,7 +338,10 @@ fn jobs_for(
     for m in members.iter().filter(|m| m.is_alive()) {
         let (first, rest) = family::first(images).map_err(|_| EBADMSG)?;
         images = rest;
-        let home = NodeId::of_pid(m.pid).ok_or(EBADMSG)?;
+        let home = match link::me().filter(|here| *here == a.expected.from) {
+            Some(here) => homes::home_of_stored(m.pid, here, first_home),
+            None => NodeId::of_pid(m.pid).ok_or(EBADMSG)?,
+        };
         let (place, token) = match jobs.is_empty() {
             true => (Place::Root, a.token),
             false if m.parent == 0 => (Place::Root, m.token),

@@ -293,7 +293,9 @@ impl Movers {
                     _ => Refusal::new(Reason::Moving),
                 })
             }
-            None if !m.there.takes_pid(self.here, pid) => return Err(Refusal::new(Reason::TooOld)),
+            None if !crate::process::homes::keeps_pid(pid, self.here, &m.there) => {
+                return Err(Refusal::new(Reason::TooOld))
+            }
             None => enter(pid, self.here, &leader)?,
         };
         let snapshot = Snapshot::begin(&leader, pid, &m.there);

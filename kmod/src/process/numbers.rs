@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! The PIDs of this node. New processes get one from its range, and no process has one that belongs to another node. If
+//! The PIDs of this node. New processes get one from its range; only older ones have others. If
 //! none is left, no process can be created. That may come before the kernel's limit for tasks: the PID of a process that has
 //! ended stays in use as long as a process group or a session has its name.
 
-use super::homes::ME;
+use super::homes::{misplaced, ME};
 use crate::base::params;
-use crate::proto::id::{NodeId, ALIASES, MAX_NODE, PID_BITS};
+use crate::proto::id::{NodeId, MAX_NODE, PID_BITS};
 use crate::sys::prelude::*;
 use crate::sys::probe::pids::{self, Steering};
 use kernel::sync::atomic::{Atomic, Relaxed};
+use kernel::sync::Arc;
 
 /// The number of PIDs that the kernel must support: the ranges of all nodes.
 const NUMBERS: u32 = (MAX_NODE as u32 + 1) << PID_BITS;
@@ -26,14 +27,16 @@ impl Range {
     /// From now on, new PIDs come from the range of `me`.
     ///
     /// # Errors
-    /// `ERANGE` when `kernel.pid_max` does not cover all ranges; `EEXIST` when a process has a PID that belongs to
-    /// another node, or to none. Both are logged. Also the errors of the probes.
+    /// `ERANGE` when `kernel.pid_max` does not cover all ranges; `EEXIST` when a process from an image of another
+    /// cluster has the PID of another node. Both are logged. Also `ENOMEM`, and the errors of the probes.
     pub fn claim(me: NodeId) -> Result<Self> {
         // First the probes, then the check: processes that are created after it are in the range.
         let range = Self::take(me)?;
         let mut from = 1;
         while let Some((nr, comm)) = pids::next_used(from) {
-            if !has_place(me, nr) {
+            if !me.has_place_for(nr) && super::processes::peek(nr.into(), |_| ()).is_none() {
+                misplaced::replace(nr.into(), Arc::new((), GFP_KERNEL)?)?;
+            } else if !me.has_place_for(nr) {
                 let len = comm.iter().position(|&b| b == 0).unwrap_or(comm.len());
                 let comm = comm.get(..len).unwrap_or(&[]);
                 pr_err!(
@@ -51,7 +54,7 @@ impl Range {
         Ok(range)
     }
 
-    /// The same for a machine in no cluster, whose older processes may have any PID.
+    /// The same for a machine in no cluster.
     ///
     /// # Errors
     /// Those of [`Self::claim`], but for `EEXIST`.
@@ -71,13 +74,8 @@ impl Range {
 impl Drop for Range {
     fn drop(&mut self) {
         ME.store(0, Relaxed);
+        misplaced::keys().for_each(|nr| drop(misplaced::remove(nr)));
     }
-}
-
-/// Whether a process of `me` may have this PID when the node joins: one from its own range, or one from before, which
-/// has an alias in that range, or one from its time alone.
-fn has_place(me: NodeId, nr: u32) -> bool {
-    me.allocates(nr) || nr < ALIASES || NodeId::ALONE.allocates(nr)
 }
 
 /// Called when a task was created; `chosen` if its parent chose the PID. Preemption is off.
@@ -87,7 +85,11 @@ fn born(nr: u32, chosen: bool) {
     super::end::forget_remnant(nr);
     super::orphans::forget(nr);
     let me = u16::try_from(ME.load(Relaxed)).ok().and_then(NodeId::new);
-    if chosen || me.is_none_or(|me| me.allocates(nr)) {
+    if me.is_none_or(|me| me.allocates(nr)) {
+        return;
+    }
+    drop(misplaced::remove(nr.into()));
+    if chosen {
         return;
     }
     // Log only powers of two: this shows the count, but does not fill the log.

@@ -36,7 +36,7 @@ fn with<R>(node: NodeId, f: impl Fn(Option<&[u32]>) -> R) -> R {
 
 /// Whether the process `pid` with the user ID `uid` belongs to somebody else than the user who has that number here.
 pub fn is_strangers(pid: u32, uid: u32) -> bool {
-    let home = NodeId::of_pid(pid).filter(|home| link::me() != Some(*home));
+    let home = super::homes::home_of(pid).filter(|home| link::me() != Some(*home));
     home.is_some_and(|home| with(home, |known| is_stranger(known, uid)))
 }
 

@@ -80,6 +80,12 @@ impl NodeId {
         pid
     }
 
+    /// Whether other nodes can name a process of this node that has this PID: one from its own range, one that has an alias in that
+    /// range, or one from its time alone.
+    pub const fn has_place_for(self, pid: u32) -> bool {
+        self.allocates(pid) || pid < ALIASES || Self::ALONE.allocates(pid)
+    }
+
     /// Whether this node allocates the PID `pid`.
     pub const fn allocates(self, pid: u32) -> bool {
         pid >= self.first_pid() && pid < ((self.0 as u32 + 1) << PID_BITS)
@@ -123,6 +129,17 @@ mod tests {
         for pid in [0, n1.first_pid(), n2.first_pid()] {
             assert_eq!(n1.known_elsewhere(pid), pid);
             assert_eq!(n1.known_here(pid), pid);
+        }
+    }
+
+    #[test]
+    fn a_pid_from_before_the_module_may_have_no_place() {
+        let (n1, n2) = (NodeId::new(1).unwrap(), NodeId::new(2).unwrap());
+        for pid in [1, ALIASES - 1, n1.first_pid(), NodeId::ALONE.first_pid()] {
+            assert!(n1.has_place_for(pid), "{pid}");
+        }
+        for pid in [ALIASES, n1.known_elsewhere(700), n2.first_pid()] {
+            assert!(!n1.has_place_for(pid), "{pid}");
         }
     }
 

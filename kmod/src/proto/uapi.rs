@@ -304,6 +304,7 @@ pub enum Attr {
     /// Array of pairs of `u32`: the root of a protected family, and how often it was restarted.
     Generations = 133,
     /// No value. In [`Cmd::Hello`]: this machine is in no cluster, and may still become any node. One that was a node stays that.
+    /// In [`Cmd::Ps`]: asks only whether [`Attr::Pid`] is from before this machine was a node. If so, the answer has it too.
     Alone = 134,
     /// No value. In [`Cmd::Expect`]: the memory has to be here before the commit.
     MemoryFirst = 135,

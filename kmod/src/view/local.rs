@@ -8,6 +8,7 @@
 use super::wanted::{Wanted, KERNEL_THREADS, MACHINE, THREADS};
 use crate::link::{self, Urgency};
 use crate::memory::pager;
+use crate::process::homes::is_misplaced;
 use crate::process::{processes, Role};
 use crate::procfs::listing::is_kernel_thread;
 use crate::procfs::sums::{File, MAX_FILE_BYTES};
@@ -194,7 +195,7 @@ enum Told {
     Runs,
     /// It is a deputy, and the process runs on that node.
     Away(NodeId),
-    /// Nothing, because it is about to arrive or has moved on.
+    /// Nothing, because it is about to arrive or has moved on, or because other nodes cannot name it.
     Nothing,
 }
 
@@ -205,6 +206,7 @@ fn told_of(me: NodeId, pid: u32) -> Told {
         return Told::Nothing;
     }
     match process.map(|p| (p.role(), p.home)) {
+        _ if is_misplaced(pid) => Told::Nothing,
         Some((Role::Away(host), _)) => Told::Away(host),
         Some((Role::Guest | Role::Leaving, _)) => Told::Runs,
         Some((Role::Ending, home)) if home == me => Told::Runs,
@@ -256,7 +258,10 @@ impl Collection {
             if !threads || !self.wanted.is(THREADS, now) {
                 continue;
             }
-            for tid in leader.threads()? {
+            let has_name = |tid: &u32| {
+                NodeId::of_pid(me.known_elsewhere(*tid)).is_some() && !is_misplaced(*tid)
+            };
+            for tid in leader.threads()?.into_iter().filter(has_name) {
                 if let Some(t) = TaskRef::find(tid).filter(|t| tid != pid && t.tgid() == pid) {
                     t.record(false, &mut c.record);
                     c.look(&mut self.tasks, &t, None)?;
@@ -338,7 +343,7 @@ impl Collector {
             &mut r.session,
             &mut r.tracer,
         ] {
-            *nr = me.known_elsewhere(*nr);
+            *nr = me.known_elsewhere(if is_misplaced(*nr) { 1 } else { *nr });
         }
         if r.tty_pgrp > 0 {
             r.tty_pgrp = me.known_elsewhere(r.tty_pgrp as u32) as i32;

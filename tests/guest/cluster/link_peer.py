@@ -100,19 +100,6 @@ def test_hello_checks_numbers(genl):
     write("/proc/sys/kernel/pid_max", "131072")
     refused(errno.ERANGE, genl.hello, ME)
     write("/proc/sys/kernel/pid_max", largest)
-    for number in (5 * RANGE + ALIASES + 7, ALIASES + 100, ME * RANGE + 5):
-        sleeper = None
-        while not sleeper:
-            write("/proc/sys/kernel/ns_last_pid", str(number - 1))
-            p = subprocess.Popen(["sleep", "100"])
-            if p.pid >= number:
-                sleeper = p
-            else:
-                p.kill()
-                p.wait()
-        refused(errno.EEXIST, genl.hello, ME)
-        sleeper.kill()
-        sleeper.wait()
     write("/proc/sys/kernel/ns_last_pid", "2000")
     assert not in_range(fork_pid()), "a failed Hello keeps numbers as they were"
 

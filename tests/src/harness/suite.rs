@@ -75,6 +75,8 @@ pub enum Leg {
     Single,
     /// The same, until its test makes it a cluster.
     Founder,
+    /// Two such machines.
+    Joining,
     /// One machine as Debian installs it, with the same processor on every host.
     Server,
     /// Two such machines, of which the second gets no Unum.
@@ -129,6 +131,7 @@ impl Leg {
             Leg::Emulated => "emulated",
             Leg::Single => "single",
             Leg::Founder => "founder",
+            Leg::Joining => "joining",
             Leg::Server => "server",
             Leg::Pair => "pair",
             Leg::Trio => "trio",
@@ -165,6 +168,7 @@ impl Leg {
             Leg::Kexec => (1, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
             Leg::Single | Leg::Founder => (1, &["--template", "--no-form"]),
+            Leg::Joining => (2, &["--template", "--no-form"]),
             Leg::Server => (1, &["--stock", "--emulated", "--mem", "2048"]),
             Leg::Pair => (2, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),

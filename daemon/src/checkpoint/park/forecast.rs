@@ -21,19 +21,22 @@ use crate::process::{ipc, proc};
 use crate::this_node::blocking;
 use crate::transport::messages::Drained;
 
-/// The programs of each of the [`convoys`]. Blocks.
-pub(super) fn grouped(
-    tables: &Tables,
-    programs: Vec<Program>,
-    sharing_ipc: &BTreeSet<u32>,
-) -> Vec<Vec<Program>> {
-    let groups = convoys(tables, programs, &BTreeSet::new(), sharing_ipc).into_iter();
-    groups
-        .map(|group| group.into_iter().map(|one| one.0).collect())
-        .collect()
-}
-
 impl Images {
+    /// The programs of each of the [`convoys`]. Blocks.
+    pub(super) fn grouped(
+        &self,
+        tables: &Tables,
+        programs: Vec<Program>,
+        sharing_ipc: &BTreeSet<u32>,
+    ) -> Vec<Vec<Program>> {
+        let pids = programs.iter().map(|program| program.pid);
+        let older = pids.filter(|pid| wait(self.is_older(*pid))).collect();
+        let groups = convoys(tables, programs, [&BTreeSet::new(), &older], sharing_ipc).into_iter();
+        groups
+            .map(|group| group.into_iter().map(|one| one.0).collect())
+            .collect()
+    }
+
     /// What a dry run would report of a program if these members had ended, as far as that shows while it runs. The disk needs
     /// room for `all` programs, because a park takes the smallest first.
     pub(crate) async fn foresee_park(
@@ -84,7 +87,7 @@ impl Images {
             .map(|program| program.pid)
             .filter(shares_ipc)
             .collect();
-        grouped(tables, programs, &sharing_ipc)
+        self.grouped(tables, programs, &sharing_ipc)
     }
 
     /// Those of one user's programs that a park stores in one image with the program `root`.

@@ -315,6 +315,7 @@ impl Images {
         );
         all.chain((!hooks::all().is_empty()).then(|| of_hooks.to_owned()))
             .map(notes)
+            .chain(super::low_ids::warnings(&self.units, &roster.programs))
             .collect()
     }
 }

@@ -15,6 +15,7 @@ use crate::migration::intent::{Accepts, Intent};
 use crate::migration::plan::Plan;
 use crate::migration::state::{Inventory, Selection, Stage, Target, Tree};
 use crate::migration::{members, network, other_users, sessions, tree_user};
+use crate::module::failure;
 use crate::process::proc::{self, Mark};
 use crate::process::{clocks, wrappers};
 use crate::this_node::blocking;
@@ -225,7 +226,7 @@ impl OutgoingMigrations {
         let mapped = mapped_files(&self.file_hashes, selection)
             .await
             .ok_or_else(busy)??;
-        let survey = self
+        let mut survey = self
             .survey(
                 selection,
                 Inventory::default(),
@@ -235,6 +236,11 @@ impl OutgoingMigrations {
                 None,
             )
             .await?;
+        // Its PID says nothing about its home.
+        let is_older = self.module.is_older(selection.pid).await;
+        if is_older.map_err(|e| failure(selection.pid, e))? {
+            survey.request.home = NodeId::ALONE.get().into();
+        }
         Ok((
             survey.request,
             survey.inventory.plan(selection.intent, None)?,

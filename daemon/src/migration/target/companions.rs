@@ -45,7 +45,7 @@ impl IncomingMigrations {
         for one in all {
             let record = records.iter().find(|r| r.pid.get() == one.pid);
             if all.len() > MAX_COMPANIONS
-                || !home.allocates(one.pid)
+                || !super::request::fits(one.pid, home, from == self.own)
                 || self.admit(one.pid, (from, home), record)? != has_stub
             {
                 let text = format!("process {} cannot arrive with the others", one.pid);

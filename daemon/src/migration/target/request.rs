@@ -13,15 +13,20 @@ use crate::migration::same_file::equal_to;
 use crate::transport::messages;
 use crate::worker::{Lost, Worker};
 
-/// Checks a request of a peer. Returns the home node of the process.
+/// Whether a process of `home` can have this PID. A stored one from a single server may be older than the module, and have any.
+pub(super) fn fits(pid: u32, home: NodeId, is_stored: bool) -> bool {
+    home.allocates(pid) || is_stored && home == NodeId::ALONE
+}
+
+/// Checks a request of a peer, or for an image. Returns the home node of the process.
 pub(super) fn check(
     pid: u32,
-    home: u32,
+    (home, is_stored): (u32, bool),
     files: &[messages::File],
     dirs: &[Vec<u8>],
 ) -> Result<NodeId, Failure> {
     let wrong = |what: &str| Err(Failure::refused(Reason::TargetRefused, what));
-    let Some(home) = messages::node(home).filter(|h| h.allocates(pid)) else {
+    let Some(home) = messages::node(home).filter(|h| fits(pid, *h, is_stored)) else {
         return wrong("the PID does not belong to the home node");
     };
     if files.len() > messages::MAX_FILES {

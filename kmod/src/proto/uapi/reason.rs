@@ -12,7 +12,7 @@ numbered! {
         None = 0,
         /// There is no such process in the cluster (status 4).
         NoProcess = 1,
-        /// It started before its machine became a node, or during the boot before `ssid`. Restart it.
+        /// It or its login started before its machine became a node, or during the boot before `ssid`. Restart that.
         TooOld = 2,
         /// It is a kernel thread.
         KernelThread = 3,

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use ssi::proto::uapi::Reason;
 use unum_api::failure::{Cause, Failure, Refusal};
 
-use super::super::forecast::grouped;
 use super::Park;
 use crate::checkpoint::error::Error;
 use crate::checkpoint::lock;
@@ -159,7 +158,8 @@ impl Park {
     /// The parts of a convoy. System V objects also join programs that share none, so those are parted first.
     async fn split(&self, convoy: Vec<Program>) -> Convoys {
         let (tables, programs) = (Arc::clone(&self.tables), convoy.clone());
-        let parts = self.step(move |_| Ok(grouped(&tables, programs, &BTreeSet::new())));
+        let parts =
+            self.step(move |images| Ok(images.grouped(&tables, programs, &BTreeSet::new())));
         match parts.await {
             Ok(parts) if parts.len() > 1 => parts,
             _ => singly(convoy),

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+"""Becomes a program of the user that has run for months: older.py PID CHILD THREAD. Root starts it with these IDs.
+
+It counts, and needs its child and its thread for each number. The ID of the thread is only chosen while no module is loaded.
+"""
+
+import ctypes
+import itertools
+import os
+import queue
+import signal
+import sys
+import threading
+import time
+
+CLONE3, USER = 435, 1000
+
+
+def fork_as(pid):
+    wanted = ctypes.c_int(pid)
+    arguments = (ctypes.c_uint64 * 11)(0, 0, 0, 0, signal.SIGCHLD, 0, 0, 0, ctypes.addressof(wanted), 1, 0)
+    result = ctypes.PyDLL(None).syscall(CLONE3, arguments, ctypes.sizeof(arguments))
+    assert result in (0, pid), result
+    return result
+
+
+def become_user():
+    os.setgroups([])
+    os.setgid(USER)
+    os.setuid(USER)
+
+
+def pass_on():
+    while True:
+        os.write(to_child, asked.get())
+
+
+if len(sys.argv) == 4:
+    # The C library does not know of a fork by clone3, so each process executes a program.
+    pid, child, thread = map(int, sys.argv[1:])
+    if fork_as(pid):
+        sys.exit()
+    os.setsid()
+    (up, to_child), (from_child, down) = os.pipe(), os.pipe()
+    if fork_as(child) == 0:
+        become_user()
+        os.dup2(up, 0)
+        os.dup2(down, 1)
+        os.execvp("cat", ["cat"])
+    os.set_inheritable(to_child, True)
+    os.set_inheritable(from_child, True)
+    os.execvp("python3", ["python3", sys.argv[0], *map(str, (child, thread, to_child, from_child))])
+
+child, thread, to_child, from_child = map(int, sys.argv[1:])
+asked = queue.Queue()
+with open("/proc/sys/kernel/ns_last_pid", "w") as cursor:
+    cursor.write(str(thread - 1))
+threading.Thread(target=pass_on).start()
+become_user()
+for count in itertools.count():
+    asked.put(b"x")
+    os.read(from_child, 1)
+    os.kill(child, 0)
+    os.getpgid(child)
+    print(count, flush=True)
+    time.sleep(0.2)

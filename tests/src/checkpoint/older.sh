@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+# shellcheck shell=bash
+#
+# The steps of older.rs. They use those of reboot.sh.
+
+# The PID of each program, of its child and of its thread: below all ranges, among the aliases of n1, and in the ranges of n1, of n2,
+# and of nodes that never join. A boot without systemd may take the lowest.
+LOW=20000
+OLDER=("$LOW 50010 60000" '50000 3000000 300100' '131500 170000 2000000' '300000 60100 131600')
+
+start_older() {
+    echo 4194304 >/proc/sys/kernel/pid_max
+    for ids in "${OLDER[@]}"; do
+        install -m 644 -o user /dev/null "$LOGS/${ids%% *}.log"
+        # shellcheck disable=SC2086 # Three arguments.
+        (cd / && python3 "$LOGS/older.py" $ids) </dev/null &>>"$LOGS/${ids%% *}.log"
+        talks "${ids%% *}"
+    done
+}
+
+# All go on, with the IDs that they began with.
+older_go_on() {
+    soon none_is_parked
+    for ids in "${OLDER[@]}"; do
+        read -r pid child _ <<<"$ids"
+        talks "$pid"
+        test "$(ps -o ppid= "$child")" -eq "$pid"
+        ls "/proc/$pid/task" | diff - <(cat "$LOGS/$pid.ids" 2>/dev/null || ls "/proc/$pid/task" | tee "$LOGS/$pid.ids")
+    done
+}
+
+# Only the lowest PID is at risk.
+names_lowest() {
+    local said
+    said=$(ssictl drain --park --dry-run "$@" 2>&1 | tee /dev/stderr)
+    test "$(grep -c 'may not resume' <<<"$said")" = 1
+    grep "$LOW python3 may not resume" <<<"$said"
+}
+
+older_stay() {
+    for ids in "${OLDER[@]}"; do refused too-old ssictl migrate "${ids%% *}" --to n2 -o json; done
+}
+
+# Whether the processes and threads of n1 can be listed here.
+sees_new() { unshare -m sh -c 'mount -t ssi_proc unum /proc && ps -eLo args' | grep -x 'sleep 5005'; }
