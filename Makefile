@@ -41,10 +41,24 @@ helpers: ## build the programs for manifests, for /ssi, for capabilities, and fo
 	@vm/programs $(BUILD) $(PROFILE) '$(HELPERS)' $(addprefix --package ,$(HELPERS))
 	@vm/dependencies save
 
-deb: ## make Debian packages in build/deb/, for Debian's newest kernel; KERNEL=7.2 or FLAVOUR=cloud chooses another
+deb: ## make Debian packages in build/deb/, for DKMS; with compiled modules for KERNEL=stable, backports or a release
+ifeq ($(KERNEL)$(FLAVOUR),)
+	@vm/rust true
+	@$(MAKE) -j2 deb-tools deb-programs
+	@packaging/build --dkms
+	@ls build/deb/*.deb
+	@echo 'unum: README.md says how to install these. build/deb/cockpit/ has the optional page for Cockpit.' >&2
+else
 	@packaging/newest
+endif
 
-repo: ## the same; then test that kernel, and publish it in the apt repository REPO (/srv/unum)
+deb-tools:
+	@packaging/build --prepare
+
+deb-programs:
+	@$(MAKE) -j1 user helpers
+
+repo: ## compile the modules for Debian's newest kernel, test it, and publish both in the apt repository REPO (/srv/unum)
 	@packaging/newest "$${REPO:-/srv/unum}"
 
 test-deb: all ## make the packages that tests install, for the kernels of vm/release
@@ -108,6 +122,7 @@ promises-others:
 
 test-all: test-deb vm host-test ## run all tests; with FOR=30m, those in VMs that have not passed yet, for so long
 	@tests/repository
+	@tests/dkms
 	@tests/native --build
 	@$(MAKE) BENCH=1 all
 	@tests/run $(if $(FOR),--resume --for $(FOR))
@@ -155,4 +170,4 @@ fmt: ## format all Rust code
 clean: ## remove what was built in the tree, but keep the cache
 	@rm -rf build target
 
-.PHONY: help all kmod ebpf user programs helpers deb repo test-deb man vm check host-test quick test test-promises promises-tour promises-others test-all soak soak-twins soak-sim soak-vm fuzz bench demo demo-memory fmt clean
+.PHONY: help all kmod ebpf user programs helpers deb deb-tools deb-programs repo test-deb man vm check host-test quick test test-promises promises-tour promises-others test-all soak soak-twins soak-sim soak-vm fuzz bench demo demo-memory fmt clean

@@ -19,34 +19,33 @@ mod tests {
     /// Upgrades the package under four modules, with mocks of the commands and a `/run` of its own.
     const UPGRADES: &str = r#"set -e; run=$(mktemp -d); trap 'rm -r "$run"' EXIT; mkdir -p "$run/systemd/system"
         systemctl() { :; }
+        dpkg-query() { :; }
         deb-systemd-invoke() { echo "$1"; }
         ssid() { echo 'ssid 1, netlink protocol 7 (oldest 6), daemon protocol 14'; }
         ssictl() { echo "ssid 1 on n1, netlink protocol $loaded, daemon protocol 13"; }
         text() { sed "s|/run/|$run/|g" "packaging/debian/$1"; }
         set -- configure 1
         for loaded in 5 6 8 7; do
-            eval "$(text unum.postinst)" | sed /^unum:/d
+            eval "$(text unum-core.postinst)" | sed /^unum:/d
             perl -le "$(text needrestart.conf)" -e '%rc = %{$nrconf{override_rc}}; "ssid.service" =~ $_ and !$rc{$_} and print "spared" for keys %rc'
         done"#;
 
     #[test]
     fn an_upgrade_that_skips_a_release_is_refused() {
-        let upgrade = |package: &str, netlink: u32| {
+        let upgrade = |netlink: u32| {
             let script = format!("ssictl() {{ echo 'ssid 1 on n1, netlink protocol {netlink}, daemon protocol 14'; }}
-                set -- upgrade; . packaging/debian/{package}.preinst");
+                set -- upgrade; . packaging/debian/preinst");
             Command::new("sh")
                 .args(["-c", &script])
                 .current_dir(top().unwrap())
                 .output()
                 .unwrap()
         };
-        for package in ["unum", "modules"] {
-            assert_eq!(
-                [7, 8, 10].map(|n| upgrade(package, n).status.success()),
-                [false, true, true]
-            );
-            assert!(String::from_utf8_lossy(&upgrade(package, 7).stderr).contains("to 0.4.0"));
-        }
+        assert_eq!(
+            [7, 8, 10].map(|n| upgrade(n).status.success()),
+            [false, true, true]
+        );
+        assert!(String::from_utf8_lossy(&upgrade(7).stderr).contains("to 0.4.0"));
     }
 
     #[test]

@@ -18,8 +18,9 @@ usage: vm/cluster VERB ...
   up N --stock [--everyday | --volumes | --pods] [--oldest] [--cpus C] [--mem MIB]
                           boot machines as Debian installs them, with systemd as it is shipped, and without Unum;
                           later clusters start from snapshots of their first boots
-  up N --grub [--cpus C] [--mem MIB]
-                          like --stock, but GRUB boots Debian's kernel packages, and Unum is installed from a repository
+  up N --grub [--dkms] [--secure-boot] [--cpus C] [--mem MIB]
+                          like --stock, but GRUB boots Debian's kernel packages, and Unum is installed from a repository;
+                          with --dkms it is not installed, and /srv has the packages; --secure-boot is for one node
   down                    end all nodes; their logs stay in the directory that is printed
   exec NODE [-t] -- CMD.. run a command; -t gives it a terminal
   login NODE [--user U]   log in, as root or that user; such a login sees the processes of all nodes
@@ -161,6 +162,7 @@ def verb_up(args):
     options["apps"] = options["cockpit"] = options["everyday"] = options["large"] = options["volumes"] = options["pods"] = False
     options["sites"] = options["emulated"] = options["oldest"] = options["one-thread"] = options["counting"] = False
     options["grub"] = "--grub" in args
+    options["dkms"] = options["secure-boot"] = False
     count = None
     args = ["--cpus", os.environ.get("UNUM_CPUS") or "2", *args]
     while args:
@@ -178,6 +180,8 @@ def verb_up(args):
         elif word == "--large":
             options |= {"large": True, "cpus": 4, "mem": 8192}
         elif word in ("--volumes", "--pods", "--emulated", "--oldest", "--one-thread", "--counting"):
+            options[word[2:]] = True
+        elif word in ("--dkms", "--secure-boot") and options["grub"]:
             options[word[2:]] = True
         elif word == "--cockpit":
             options |= {"cockpit": True, "systemd": True}

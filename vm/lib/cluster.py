@@ -228,7 +228,7 @@ class Cluster:
         has_snapshots = options["stock"] and not options["grub"]
         try:
             if options["grub"]:
-                grub.make_disks(self.state, self.root_disks(), count)
+                grub.make_disks(self.state, self.root_disks(), count, dkms=options["dkms"], secure_boot=options["secure-boot"])
             self.start_switch(count)
             if options["template"]:
                 self._config["template"] = self.template()
@@ -323,7 +323,7 @@ class Cluster:
         line = [
             config["qemu"], "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
             "-machine", "q35", *accelerator, processor, *cpus, "-m", str(config["mem"]),
-            *(grub.options(self.root_disks()) if config["grub"] else kernel),
+            *(grub.options(self.root_disks(), secure_boot=config["secure-boot"]) if config["grub"] else kernel),
             "-chardev", f"file,id=console,path={self.path(node, 'console.log')},append=on",
             "-serial", "chardev:console",
             "-qmp", f"unix:{self.path(node, 'qmp')},server=on,wait=off",

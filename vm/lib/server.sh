@@ -26,7 +26,7 @@ new_server() {
     {
         printf "path-exclude=$kernel/%s/*\\n" arch/x86/kvm drivers fs net sound
         printf "path-include=$kernel/%s*\\n" drivers/{virtio/,block/virtio,char/virtio,net/virtio,net/net_failover} \
-            fs/{9p,autofs,binfmt_misc,configfs,ext4,fuse,jbd2,mbcache,netfs} net/{9p,core,ipv4/*diag,tls,unix}
+            fs/{9p,autofs,binfmt_misc,configfs,ext4,efivarfs,fuse,jbd2,mbcache,netfs,nfs/nfs.ko} net/{9p,core,ipv4/*diag,tls,unix}
     } >"$root/etc/dpkg/dpkg.cfg.d/few-modules"
     printf '%s\n' MODULES=list RESUME=none FSTYPE=ext4 COMPRESSLEVEL=1 >"$root/etc/initramfs-tools/conf.d/few-modules"
     printf '%s\n' virtio_pci virtio_blk ext4 >>"$root/etc/initramfs-tools/modules"

@@ -137,10 +137,9 @@ mod tests {
         let some: Vec<_> = counts.filter(|(_, count)| *count > 0).collect();
         let known = [
             ("## Build", 1),
-            // All of `installed-*` but `installed-by-hand`.
-            ("## Install the packages", 1),
+            // `tests/dkms`, and all of `installed-*` but `installed-by-hand`.
+            ("## Install the packages", 2),
             ("## Share /home", 2),
-            ("## Install the kernel", 1),
             ("## Install by hand", 1),
             ("## Remove Unum", 1),
             ("## A kernel update or a new release", 1),

@@ -24,7 +24,7 @@ const LONGEST: Duration = Duration::from_secs(300);
 const ARCHIVE: &str = "set -e
     # Manual pages are installed, as on machines of users.
     rm -f /etc/dpkg/dpkg.cfg.d/99mmdebstrap
-    release=$0 suite=/srv/debian/dists/trixie-backports list=main/binary-amd64/Packages
+    release=$0 suite=/srv/debian/dists/trixie list=main/binary-amd64/Packages
     mkdir -p $suite/main/binary-amd64 /srv/kernel/DEBIAN /srv/kernel/usr/lib/modules/$release
     cd /srv
     touch kernel/usr/lib/modules/$release/modules.order
@@ -38,11 +38,12 @@ const ARCHIVE: &str = "set -e
     } >$suite/$list
     # Otherwise apt may keep the list that it has.
     rm -f /var/lib/apt/lists/*srv_debian*
-    printf '%s\\n' 'Suite: trixie-backports' 'Components: main' 'Architectures: amd64' 'SHA256:' \\
+    printf '%s\\n' 'Suite: trixie' 'Components: main' 'Architectures: amd64' 'SHA256:' \\
         \" $(sum $suite/$list) $(stat -c %s $suite/$list) $list\" >$suite/Release
-    printf '%s\\n' 'APT::Get::Assume-Yes \"true\";' 'Dir::Etc::sourcelist \"/dev/null\";' >/srv/apt.conf";
+    echo 'deb [trusted=yes] file:/srv/debian trixie main' >/srv/sources.list
+    printf '%s\\n' 'APT::Get::Assume-Yes \"true\";' 'Dir::Etc::sourcelist \"/srv/sources.list\";' >/srv/apt.conf";
 
-/// Before a command of the guide that uses apt: it answers the questions, and leaves out the archives without backports.
+/// Before a command of the guide that uses apt: it answers the questions, and replaces Debian's archive.
 const ANSWERS: &str = "export APT_CONFIG=/srv/apt.conf DEBIAN_FRONTEND=noninteractive";
 
 /// Makes packages with a higher version of those that are named, in the directory named first. Their files are the same.
@@ -50,22 +51,27 @@ const RAISE: &str = "set -e
     cd $1; shift
     for package; do
         dpkg-deb -R $package next
-        sed -i -E 's/^Version: .*/&.next/' next/DEBIAN/control
+        sed -i \"s/$(dpkg-deb -f $package Version)/&.next/g\" next/DEBIAN/control
         dpkg-deb -Zgzip -b next $(basename $package)
         rm -r next
     done";
 
-/// The releases of the first kernel and of the last one, which is the oldest. `UNUM_KERNEL` takes the place of both.
+/// The releases of the newest kernel and of the oldest one, which machines boot by default. `UNUM_KERNEL` takes the place of both.
 pub(crate) fn releases() -> Result<[&'static str; 2]> {
     static CHOSEN: LazyLock<String> = LazyLock::new(|| env::var("UNUM_KERNEL").unwrap_or_default());
     if !CHOSEN.is_empty() {
         return Ok([&CHOSEN; 2]);
     }
     let mut all = include_str!("../../../vm/release").lines();
-    let both = all.next().zip(all.next_back());
+    let both = all.next_back().zip(all.next());
     Ok(both
         .context("vm/release names less than two kernels")?
         .into())
+}
+
+/// The release of the kernel that machines boot by default.
+pub(crate) fn default_release() -> Result<&'static str> {
+    Ok(releases()?[1])
 }
 
 /// `7.3` for the release `7.3.4+deb13-amd64`.
@@ -74,21 +80,25 @@ pub(crate) fn series(release: &str) -> &str {
     end.map_or(release, |(at, _)| &release[..at])
 }
 
-/// The packages for a kernel.
+/// The packages for a kernel: its compiled modules, and then `unum` with its parts.
 fn built(release: &str) -> Result<Vec<PathBuf>> {
     let directory = top()?.join("build/deb");
     let mut packages = packages_in(&directory).context("`make test-deb` builds them")?;
-    if release != releases()?[0] {
-        packages.retain(|path| !path.to_string_lossy().contains("/unum-modules-"));
+    if release != default_release()? {
+        packages.retain(|path| !has_modules(path));
         packages.extend(packages_in(&directory.join(series(release)))?);
     }
-    // The modules come first.
-    packages.sort();
+    packages.sort_by_key(|path| !has_modules(path));
+    let modules = Vec::from_iter(packages.iter().filter(|path| has_modules(path)));
     ensure!(
-        packages.len() == 2 && packages[0].to_string_lossy().contains(release),
-        "not two packages for {release}, which `make test-deb` builds: {packages:?}"
+        matches!(modules[..], [only] if only.to_string_lossy().contains(release)),
+        "not one package of modules for {release}, which `make test-deb` builds: {packages:?}"
     );
     Ok(packages)
+}
+
+fn has_modules(package: &Path) -> bool {
+    package.to_string_lossy().contains("/unum-modules-")
 }
 
 fn packages_in(directory: &Path) -> Result<Vec<PathBuf>> {
@@ -169,8 +179,6 @@ fn new_key() -> Result<[Vec<u8>; 2]> {
 
 /// Commands of the guide that use apt, changed for a machine on which [`bring`] was called.
 pub(crate) fn with_archive(script: &str) -> String {
-    let archive = "deb [trusted=yes] file:/srv/debian";
-    let script = script.replace("deb http://deb.debian.org/debian", archive);
     format!("{ANSWERS}\n{script}")
 }
 
@@ -181,7 +189,7 @@ pub(crate) fn bring_next(cluster: &Cluster, nodes: &[Node], directory: &str) -> 
     let bring = || {
         let mut command = Command::new("bash");
         command.args(["-c", RAISE, "raise"]).arg(&here);
-        command.args(built(releases()?[0])?);
+        command.args(built(default_release()?)?);
         let made = host::run(command, b"", LONGEST)?;
         ensure!(made.status == 0, "{}", made.evidence());
         let next = packages_in(&here)?;

@@ -69,6 +69,10 @@ pub enum Leg {
     Grub,
     /// One such server.
     Kexec,
+    /// Two servers that boot with GRUB, and have compilers but no Unum.
+    Dkms,
+    /// One such server with Secure Boot.
+    Secure,
     /// One machine in no cluster, with the same processor on every host.
     Emulated,
     /// One machine that is in no cluster.
@@ -128,6 +132,8 @@ impl Leg {
             Leg::Branch => "branch",
             Leg::Grub => "grub",
             Leg::Kexec => "kexec",
+            Leg::Dkms => "dkms",
+            Leg::Secure => "secure",
             Leg::Emulated => "emulated",
             Leg::Single => "single",
             Leg::Founder => "founder",
@@ -166,6 +172,8 @@ impl Leg {
             Leg::Tour | Leg::Trio => (3, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Kexec => (1, &["--grub", "--cpus", "1", "--mem", "1024"]),
+            Leg::Dkms => (2, &["--grub", "--dkms", "--cpus", "1", "--mem", "3072"]),
+            Leg::Secure => (1, &["--grub", "--dkms", "--secure-boot", "--mem", "1024"]),
             Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
             Leg::Single | Leg::Founder => (1, &["--template", "--no-form"]),
             Leg::Joining => (2, &["--template", "--no-form"]),

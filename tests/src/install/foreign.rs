@@ -8,7 +8,7 @@ use crate::harness::cluster::{Cluster, N1};
 use crate::harness::script::sh;
 use crate::harness::suite::Test;
 
-const POSTRM: &str = include_str!("../../../packaging/debian/unum.postrm");
+const POSTRM: &str = include_str!("../../../packaging/debian/unum-core.postrm");
 const ENGINE: &str = include_str!("../../../daemon/volume/src/bin/ssi-volume/engine");
 
 /// The tests.

@@ -6,6 +6,7 @@
 
 mod account;
 mod alone;
+mod dkms;
 mod from_release;
 mod grub;
 mod kexec;
@@ -64,6 +65,7 @@ pub fn tests() -> Vec<Test> {
         .map(|test| test.on(Leg::Installed))
         .chain([Test::new("alone", alone::reboots).on(Leg::Site)])
         .chain([Test::new("everyday", site::with_all_programs).on(Leg::Site)])
+        .chain(dkms::tests())
         .chain(grub::tests())
         .chain(kexec::tests())
         .chain(tour::tests())
@@ -124,7 +126,7 @@ fn logins(cluster: &Cluster) -> Result<()> {
 fn upgrade(cluster: &Cluster) -> Result<()> {
     installed(cluster)?;
     packages::bring_next(cluster, &NODES, FILES)?;
-    let version = |on| cluster.sh(on, "dpkg-query -Wf '${Version}\\n' unum unum-modules-*");
+    let version = |on| cluster.sh(on, "dpkg-query -Wf '${Version}\\n' 'unum*' | grep .");
     let daemon = || cluster.sh(N1, "systemctl show -P MainPID ssid");
     let before = daemon()?;
 
@@ -135,14 +137,14 @@ fn upgrade(cluster: &Cluster) -> Result<()> {
         hop(&proc, "count", Doing::Sleeping, there)?;
         away.push((proc, home));
     }
-    let removal = packages::with_archive("apt remove unum 2>&1 || true");
+    let removal = packages::with_archive("apt remove unum-core 2>&1 || true");
     let said = type_script(cluster, N2, &removal)?;
     ensure!(said.contains("processes would end"), "apt has said: {said}");
     whole(cluster, N1, &["n1", "n2"])?;
     install(cluster, N1)?;
     let found = version(N1)?;
     ensure!(
-        found.lines().count() == 2 && found.lines().all(|line| line.ends_with(".next")),
+        found.lines().count() > 2 && found.lines().all(|line| line.ends_with(".next")),
         "n1 has {found}"
     );
     ensure!(daemon()? != before, "the old daemon runs on n1");
@@ -272,7 +274,7 @@ fn by_hand(cluster: &Cluster) -> Result<()> {
         // An earlier test has installed the packages.
         remove(cluster)?;
     }
-    prepared(cluster, packages::releases()?[0])?;
+    prepared(cluster)?;
     type_script(cluster, N1, "tar -x -f /dev/vdc")?;
     type_in(cluster, N1, "## Install by hand", 0)?;
     cluster.on_all(&NODES, |on| {

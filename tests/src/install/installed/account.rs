@@ -35,7 +35,7 @@ fn as_anna(cluster: &Cluster, script: &str) -> Result<String> {
 pub(super) fn everywhere(cluster: &Cluster) -> Result<()> {
     installed(cluster)?;
     let nodes = cluster.nodes();
-    let [release, _] = packages::releases()?;
+    let release = packages::default_release()?;
     packages::bring(cluster, SERVER, FILES, release)?;
     set_up(cluster, SERVER)?;
     // The machines are copies of one, but need different keys here.

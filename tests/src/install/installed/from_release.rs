@@ -5,7 +5,9 @@
 use anyhow::{Context, Result, ensure};
 
 use super::rolling::{Job, reboot_all};
-use super::setup::{FILES, NODES, healthy, install, join, prepared, set_up, type_script};
+use super::setup::{
+    FILES, NODES, healthy, install, join, prepared, reboot_with, set_up, type_script,
+};
 use crate::drain::remove_leftovers;
 use crate::harness::cluster::{Cluster, N1, N2};
 use crate::harness::members::whole;
@@ -17,7 +19,12 @@ pub(super) fn upgrade(cluster: &Cluster) -> Result<()> {
         super::remove(cluster)?;
     }
     let [release, _] = packages::releases()?;
-    prepared(cluster, release)?;
+    prepared(cluster)?;
+    // That release has no modules for the default kernel.
+    cluster.on_all(&NODES, |on| {
+        reboot_with(cluster, on, Some(release))?;
+        packages::bring(cluster, on, FILES, release)
+    })?;
     packages::bring_released(cluster, &NODES, FILES, LAST)?;
     cluster.on_all(&NODES, |on| set_up(cluster, on))?;
     join(

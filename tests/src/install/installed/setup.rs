@@ -36,7 +36,7 @@ pub(super) const LIST: &str = "{ find /usr /opt /srv /boot -xdev ! -type d
         grep -vE '^/var/(backups|cache|log|tmp|lib/(apt|dpkg|nfs|systemd/timers))/|^/etc/((group|gshadow)-?$|userdb)'
     find /var/lib/dpkg/info /var/lib/systemd -name '*ssi*' -o -name '*unum*'
     find /etc -xdev -type f -exec sha256sum {} + | grep -vE ' /etc/((group|gshadow)-?$|userdb)'
-    grep -o '^ssi[^ ]*' /proc/modules; } | grep -vE 'linux-image|/modules.order$|/backports.list$' | sort";
+    grep -o '^ssi[^ ]*' /proc/modules; } | grep -vE 'linux-image|/modules.order$' | sort";
 
 /// Emulated machines may be silent for longer than others, so systemd gives their `ssid` more time. Machines with hardware
 /// acceleration keep the times that are shipped. systemd reads the file when the unit is installed.
@@ -115,10 +115,10 @@ pub(super) fn until_reboot(script: &str) -> Result<&str> {
     script.context("the last command is no reboot")
 }
 
-/// Installs the packages that are in [`FILES`]. Returns what apt has said.
+/// Installs the packages that are in [`FILES`], with compiled modules. Returns what apt has said.
 pub(crate) fn install(cluster: &Cluster, node: Node) -> Result<String> {
-    let script = guide::fenced_script("## Install the packages", 0)?;
-    let script = packages::with_archive(until_reboot(&script)?);
+    let script = guide::fenced_script("## Install the packages", 1)?;
+    let script = packages::with_archive(&script);
     let script = format!("{SECURE_BOOT}\n{script}");
     let output = cluster.exec_with(
         node,
@@ -188,8 +188,8 @@ pub(crate) fn join(cluster: &Cluster, node: Node, said: &str) -> Result<()> {
     ok(cluster.ssictl_within(node, &join_line(said)?, TYPED)?).map(drop)
 }
 
-/// Waits for the first boot, mounts `/home`, brings the packages, those of n1 for this kernel, and notes what the machines have.
-pub(super) fn prepared(cluster: &Cluster, release_of_n1: &str) -> Result<()> {
+/// Waits for the first boot, mounts `/home`, brings the packages, and notes what the machines have.
+pub(super) fn prepared(cluster: &Cluster) -> Result<()> {
     cluster.on_all(&cluster.nodes(), |on| booted(cluster, on))?;
     // These machines have their own accounts.
     let without_sssd = "sed -i -E '/^(passwd|group|shadow):/s/ sss//' /etc/nsswitch.conf";
@@ -199,9 +199,8 @@ pub(super) fn prepared(cluster: &Cluster, release_of_n1: &str) -> Result<()> {
         echo '/home n1(rw,sync,no_subtree_check) n2(rw,sync,no_subtree_check)' >/etc/exports
         systemctl enable --now nfs-server && exportfs -ra";
     type_script(cluster, SERVER, export)?;
-    let [first, _] = packages::releases()?;
     cluster.on_all(&NODES, |on| {
-        packages::bring(cluster, on, FILES, if on == N1 { release_of_n1 } else { first })?;
+        packages::bring(cluster, on, FILES, packages::default_release()?)?;
         let mount = format!(
             "set -e; grep -q {SERVER}:/home /etc/fstab || echo '{SERVER}:/home /home nfs defaults 0 0' >>/etc/fstab
             systemctl daemon-reload; mountpoint -q /home || mount /home"
@@ -212,29 +211,35 @@ pub(super) fn prepared(cluster: &Cluster, release_of_n1: &str) -> Result<()> {
     Ok(())
 }
 
-/// Installs the packages on both machines and makes them a cluster, if no earlier test has done that.
-pub(super) fn installed(cluster: &Cluster) -> Result<()> {
-    installed_with(cluster, packages::releases()?[0])
+/// Lets a machine that has Unum boot this kernel, unless it runs that.
+pub(super) fn change_kernel(cluster: &Cluster, node: Node, release: &str) -> Result<()> {
+    if cluster.sh(node, "uname -r")? != release {
+        packages::bring(cluster, node, FILES, release)?;
+        install(cluster, node)?;
+        reboot_with(cluster, node, Some(release))?;
+    }
+    Ok(())
 }
 
-/// Like [`installed`]. Afterwards n1 runs the kernel of this release.
-pub(super) fn installed_with(cluster: &Cluster, release: &str) -> Result<()> {
+/// Installs the packages on both machines and makes them a cluster, if no earlier test has done that. They run the default kernel.
+pub(super) fn installed(cluster: &Cluster) -> Result<()> {
+    let release = packages::default_release()?;
     if cluster.ssictl(N1, &["node", "ls"])?.status == 0 {
-        if cluster.sh(N1, "uname -r")? != release {
-            packages::bring(cluster, N1, FILES, release)?;
-            install(cluster, N1)?;
-            reboot_with(cluster, N1, Some(release))?;
+        for on in NODES {
+            change_kernel(cluster, on, release)?;
         }
         return whole(cluster, N1, &["n1", "n2"]);
     }
-    prepared(cluster, release)?;
+    prepared(cluster)?;
     packages::bring_key(cluster, N2)?;
     cluster.on_all(&NODES, |on| {
         let said = set_up(cluster, on)?;
         // n2 has a key. n1 is told how to make one.
         let is_told = said.contains("mokutil --import /root/mok.der");
         ensure!(is_told == (on == N1), "apt says on {on}: {said}");
-        reboot_with(cluster, on, (on == N1).then_some(release))?;
+        if cluster.sh(on, "uname -r")? != release {
+            reboot_with(cluster, on, Some(release))?;
+        }
         let end = cluster.sh(on, "tail -c 28 $(modinfo -n ssi) | head -c 27")?;
         let is_signed = end == "~Module signature appended~";
         ensure!(

@@ -70,14 +70,13 @@ const LATER: &str = "echo kept >/dev/shm/results; sleep 7005\r";
 
 fn set_up_site(cluster: &Cluster, done: &(dyn Fn(&str) + Sync)) -> Result<()> {
     let is_new = cluster.ssictl(N1, &["node", "ls"])?.status != 0;
-    let [release, _] = packages::releases()?;
     cluster.on_all(&cluster.nodes(), |on| {
         booted(cluster, on)?;
         done(&format!("{on} has booted"));
         type_script(cluster, on, if on == SERVER { FILE_SERVER } else { CLIENT })?;
         // The machines run the kernel of the packages already, so they need no reboot.
         if is_new && NODES.contains(&on) {
-            packages::bring(cluster, on, FILES, release)?;
+            packages::bring(cluster, on, FILES, &cluster.sh(on, "uname -r")?)?;
             done(&format!("{on} has the packages"));
             set_up(cluster, on)?;
             done(&format!("{on} has installed them"));

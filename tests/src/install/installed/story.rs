@@ -5,8 +5,7 @@
 use anyhow::{Context, Result, ensure};
 
 use super::setup::{
-    FILES, NODES, SERVER, TYPED, healthy, install, installed_with, reboot_with, type_in,
-    type_script,
+    FILES, NODES, SERVER, TYPED, healthy, install, installed, reboot_with, type_in, type_script,
 };
 use crate::drain::work::{WINDOWS, WRITERS, Work};
 use crate::harness::cluster::{Cluster, Kind, N1, N2, Node};
@@ -71,8 +70,8 @@ fn is_empty(cluster: &Cluster) -> Result<()> {
 
 /// n1 is drained, boots a newer kernel, and gets the work back. Meanwhile the user finds it on n2.
 pub(super) fn new_kernel(cluster: &Cluster) -> Result<()> {
-    let [new, old] = packages::releases()?;
-    installed_with(cluster, old)?;
+    let [new, _] = packages::releases()?;
+    installed(cluster)?;
     cluster.on_all(&NODES, |on| {
         type_in(cluster, on, "## See all nodes as one", 0)
     })?;
@@ -120,7 +119,9 @@ pub(super) fn new_kernel(cluster: &Cluster) -> Result<()> {
     cluster.sh(N1, "sync")?;
     let served = work.steps(SERVER)?;
     ensure!(served.len() == WRITERS, "{served:?}");
-    let purge = packages::with_archive(&format!("apt purge unum-modules-{old}"));
+    // What starts on the newer kernel would not move to n2.
+    installed(cluster)?;
+    let purge = packages::with_archive(&format!("apt purge unum-modules-{new}"));
     type_script(cluster, N1, &purge)?;
     healthy(cluster)
 }

@@ -5,7 +5,7 @@
 use anyhow::{Result, ensure};
 
 use super::rolling::{Job, comes_up, goes_down, must_become};
-use super::setup::{FILES, booted, form_cluster, install, reboot_with, wait_until_off};
+use super::setup::{FILES, booted, change_kernel, form_cluster, install, wait_until_off};
 use crate::cluster::cockpit;
 use crate::drain::everyday::Programs;
 use crate::harness::cluster::{Cluster, N1, N2, N3};
@@ -50,20 +50,10 @@ fn alone(cluster: &Cluster) -> Result<()> {
     job.end_at_home(cluster)
 }
 
-fn boot_newest(cluster: &Cluster) -> Result<()> {
-    let [new, _] = packages::releases()?;
-    if cluster.sh(N1, "uname -r")? != new {
-        packages::bring(cluster, N1, FILES, new)?;
-        install(cluster, N1)?;
-        reboot_with(cluster, N1, Some(new))?;
-    }
-    Ok(())
-}
-
 /// Makes the machines a cluster with one kernel, unless an earlier test has.
 fn joined(cluster: &Cluster) -> Result<()> {
     if cluster.ssictl(N3, &["node", "ls"])?.status != 0 {
-        boot_newest(cluster)?;
+        change_kernel(cluster, N1, &cluster.sh(N2, "uname -r")?)?;
         form_cluster(cluster)?;
     }
     Ok(())
