@@ -6,6 +6,7 @@ pub mod attack;
 mod boundary;
 pub(crate) mod children;
 mod cost;
+mod ends;
 pub mod exec;
 pub mod family;
 mod group;
@@ -35,6 +36,7 @@ pub fn tests() -> Vec<Test> {
     let parts = [
         boundary::tests(),
         cost::tests(),
+        ends::tests(),
         history::tests(),
         relations::tests(),
         member::tests(),

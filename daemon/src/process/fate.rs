@@ -104,36 +104,3 @@ impl AsFd for Fate {
         self.process.0.as_fd()
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::process::{Command, Stdio};
-
-    use super::*;
-
-    #[test]
-    #[ignore = "`tests/run plain-unit` runs it"]
-    fn the_module_tells_a_status_after_the_parent_has_taken_it_in_a_vm() {
-        for (script, wanted) in [("exit 0", 0), ("exit 3", 3 << 8), ("kill -9 $$", 9)] {
-            let mut shell = Command::new("sh");
-            shell.args(["-c", &format!("read line; {script}")]);
-            let mut child = shell.stdin(Stdio::piped()).spawn().unwrap();
-            let fate = Fate::of(child.id()).unwrap();
-            assert!(fate.ends.is_some());
-            let state = |status| State {
-                status,
-                shares_cgroup: true,
-            };
-            assert_eq!(fate.state().unwrap(), state(None));
-            child.wait().unwrap();
-            assert_eq!(fate.state().unwrap(), state(Some(wanted)));
-            assert!(Fate::of(child.id()).is_none());
-        }
-        // The kernel's threads are in the first cgroup.
-        let is_in_first = crate::process::proc::cgroup(std::process::id()) == "/";
-        assert_eq!(
-            Fate::of(2).unwrap().state().unwrap().shares_cgroup,
-            is_in_first
-        );
-    }
-}

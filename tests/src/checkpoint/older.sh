@@ -25,7 +25,8 @@ older_go_on() {
         read -r pid child _ <<<"$ids"
         talks "$pid"
         test "$(ps -o ppid= "$child")" -eq "$pid"
-        ls "/proc/$pid/task" | diff - <(cat "$LOGS/$pid.ids" 2>/dev/null || ls "/proc/$pid/task" | tee "$LOGS/$pid.ids")
+        test -e "$LOGS/$pid.ids" || echo "/proc/$pid/task/"* >"$LOGS/$pid.ids"
+        echo "/proc/$pid/task/"* | diff - "$LOGS/$pid.ids"
     done
 }
 
