@@ -88,6 +88,12 @@ struct eventpoll {
 	spinlock_t lock;
 };
 
+/* ---- fs/proc/root.c ---- */
+
+struct proc_fs_context {
+	struct pid_namespace *pid_ns;
+};
+
 /* ---- fs/timerfd.c ---- */
 
 struct timerfd_ctx {

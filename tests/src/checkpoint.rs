@@ -8,9 +8,11 @@ mod kept;
 mod lived_in;
 pub mod login;
 mod logs;
+mod older;
 mod owners;
 mod park;
 mod pause;
+mod proof;
 mod protect;
 mod reboot;
 pub(crate) mod recorded;
@@ -107,6 +109,7 @@ pub fn tests() -> Vec<Test> {
         .chain(kept::tests())
         .chain(park::tests())
         .chain(pause::tests())
+        .chain(older::tests())
         .chain(reboot::tests())
         .chain(unnoticed::tests())
         .chain(resumable::tests())
@@ -115,6 +118,7 @@ pub fn tests() -> Vec<Test> {
         .chain(logs::tests())
         .chain(stopped::tests())
         .chain(store::tests())
+        .chain(proof::tests())
         .chain(protect::tests())
         .chain([Test::new("recorded-parks", recorded::servers).on(Leg::Server)])
         .chain(lived_in::tests())

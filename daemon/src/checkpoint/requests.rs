@@ -98,7 +98,8 @@ impl Images {
             .map_err(|e| failure(pid, e))?;
         Ok(record.map_or(
             NodeId::of_pid(pid).is_none_or(|home| [self.here.own, NodeId::ALONE].contains(&home))
-                || self.here.node.is_none(),
+                || self.here.node.is_none()
+                || self.is_older(pid).await,
             |r| r.state.get() != STATE_AWAY,
         ) && runs(pid))
     }
@@ -226,7 +227,9 @@ impl Images {
             is_dry: ask.is_dry,
             ..Order::new(vec![ask.about.pid], user, purpose)
         };
-        if matches!(ask.deed(), Deed::Suspend | Deed::Checkpoint | Deed::Protect) {
+        if matches!(ask.deed(), Deed::Suspend | Deed::Checkpoint | Deed::Protect)
+            && !self.proof.is_about_subject(user, ask)
+        {
             features::require(Feature::Checkpoints)?;
         }
         Ok(match ask.deed() {
@@ -252,6 +255,7 @@ impl Images {
             Deed::Protect => answer(self.protect(user, ask)?),
             Deed::Restart => {
                 let _permit = self.enter(user)?;
+                self.must_be_proven(ask)?;
                 let (claim, head) = self.get(user, ask, file)?;
                 if head.purpose() == Purpose::Files {
                     return Ok(answer([self.put_files(&claim, head, &ask.files)?]));

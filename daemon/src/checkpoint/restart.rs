@@ -37,9 +37,9 @@ use crate::migration::logins;
 use crate::migration::sessions::GuestMounts;
 use crate::migration::state::ports::in_use;
 use crate::module::failure;
+use crate::process::fate::Fate;
 use crate::process::proc;
 use crate::process::stat::Stat;
-use crate::sys::Watched;
 use crate::transport::messages::checkpoint::{Head, ImageRequest, Purpose};
 use crate::transport::messages::{Place, Prepare, Prepared};
 
@@ -82,7 +82,7 @@ impl Drop for Starting<'_> {
 }
 
 impl Images {
-    fn must_run_nowhere(&self, head: &Head, force: bool) -> Result<()> {
+    fn must_run_nowhere(&self, head: &Head, is_single: bool, force: bool) -> Result<()> {
         let taken = |pid: u32, by: &str, place: &str| {
             declined(
                 "pid-in-use",
@@ -116,13 +116,9 @@ impl Images {
             Stat::of(*pid).is_some_and(|s| [s.group, s.session].contains(&head.pid))
                 && !is_keeper(*pid)
         };
-        while let Some(pid) = self
-            .here
-            .own
-            .allocates(head.pid)
-            .then(|| proc::all().find(holds))
-            .flatten()
-        {
+        let is_own = self.here.own.allocates(head.pid)
+            || is_single && head.boot == self.boot && self.here.node.is_none();
+        while let Some(pid) = is_own.then(|| proc::all().find(holds)).flatten() {
             if Instant::now() > until {
                 return Err(taken(
                     head.pid,
@@ -136,7 +132,7 @@ impl Images {
             .here
             .node
             .as_ref()
-            .filter(|_| !NodeId::ALONE.allocates(head.pid))
+            .filter(|_| !is_single && !NodeId::ALONE.allocates(head.pid))
         else {
             return Ok(());
         };
@@ -189,7 +185,7 @@ impl Images {
         head: &Head,
         ask: &ImageRequest,
         has_rival: bool,
-    ) -> Result<(Head, Option<Watched>)> {
+    ) -> Result<(Head, Option<Fate>)> {
         if head.serial == 0 {
             return Err(declined("image-damaged", &head.trouble));
         }
@@ -219,7 +215,7 @@ impl Images {
         head: &Head,
         ask: &ImageRequest,
         has_rival: bool,
-    ) -> Result<(Head, Option<Watched>)> {
+    ) -> Result<(Head, Option<Fate>)> {
         outlast(|| self.restart_once(image, head, ask, has_rival))
     }
 
@@ -229,7 +225,7 @@ impl Images {
         head: &Head,
         ask: &ImageRequest,
         has_rival: bool,
-    ) -> Result<(Head, Option<Watched>)> {
+    ) -> Result<(Head, Option<Fate>)> {
         if !lock(&self.ids.starting).insert(head.pid) {
             return Err(declined(
                 "image-busy",
@@ -278,7 +274,7 @@ impl Images {
         head: &Head,
         ask: &ImageRequest,
         has_rival: bool,
-    ) -> Result<(Head, Option<Watched>)> {
+    ) -> Result<(Head, Option<Fate>)> {
         let summary = Summary::of_user(&image.records, head.uid)?;
         let mut request = image.detail.request.clone();
         let may_resume = ask.about.is_admin || units.is_users && head.is_once();
@@ -288,7 +284,8 @@ impl Images {
                 "it has processes with other rights than yours: ask an administrator",
             ));
         }
-        self.must_run_nowhere(head, ask.force)?;
+        let is_single = self.is_of_single_server(&request);
+        self.must_run_nowhere(head, is_single, ask.force)?;
         // The rights of an administrator say nothing about those of the user.
         let bounds = ask
             .bounds
@@ -437,7 +434,9 @@ impl Images {
         notes.extend(said);
         drop(turn);
         self.outdate(|other| other.id != head.id && summary.pids.contains(&other.pid));
-        self.note_restarted(&summary.pids);
+        if !is_single {
+            self.note_restarted(&summary.pids);
+        }
         wait(self.reserve_ids());
         if !goes_back {
             // A move to or from an edge node has no image in this store.
@@ -554,16 +553,12 @@ impl Images {
 
     /// Waits until a restarted program has ended, and logs its wait status: it has no parent that would. After
     /// status 0, an image goes that was kept only for another attempt.
-    pub(super) async fn await_end(
-        self: Arc<Self>,
-        head: Head,
-        first: Option<Watched>,
-    ) -> Option<i32> {
+    pub(super) async fn await_end(self: Arc<Self>, head: Head, first: Option<Fate>) -> Option<i32> {
         if let Ok(fd) = crate::sys::pidfd(head.pid) {
             drop(fd.readable().await);
         }
         for _ in 0..100 {
-            if let Ok((_, Some(status))) = first.as_ref()?.state() {
+            if let Some(status) = first.as_ref()?.status() {
                 // What a guest leaves behind when it moves on ends like this.
                 if status == 0
                     && self

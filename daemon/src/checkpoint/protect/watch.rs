@@ -17,8 +17,8 @@ use crate::checkpoint::error::Result;
 use crate::checkpoint::restart::runs;
 use crate::checkpoint::{Images, lock};
 use crate::module::failure;
+use crate::process::fate::Fate;
 use crate::process::proc;
-use crate::sys::Watched;
 use crate::transport::messages::Place;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
@@ -237,7 +237,7 @@ impl Images {
                 .map_err(|e| failure(pid, e))?)
         };
         if seen.runs_here && record.phase != Phase::Over {
-            self.guard.ends.watch(record, Watched::open(pid).ok());
+            self.guard.ends.watch(record, Fate::of(pid));
         } else if seen.away_on.is_some() {
             self.guard.ends.forget(record);
         }
@@ -257,6 +257,8 @@ impl Images {
         }
         match record.decide(&seen) {
             Action::Wait | Action::Search => Ok(()),
+            // The time for its restart begins after the self-test.
+            Action::Start if self.is_of_other_boot(record) && !self.is_proven() => Ok(()),
             Action::Keep | Action::Start => {
                 self.begin_job(record);
                 Ok(())
@@ -276,6 +278,11 @@ impl Images {
             Action::Write(next) => self.set_record(pid, revision, Some(next)).await,
             Action::Delete => self.set_record(pid, revision, None).await,
         }
+    }
+
+    fn is_of_other_boot(&self, record: &Record) -> bool {
+        let head = self.store.head(&record.image);
+        head.is_some_and(|head| head.boot != self.boot)
     }
 
     /// The images of programs that are no longer protected, or have gone back since.
