@@ -9,7 +9,7 @@ use kernel::error::Error;
 
 const fn error(errno: u32) -> Error {
     assert!(0 < errno && errno < bindings::MAX_ERRNO);
-    match NonZeroI32::new(-(errno as i32)) {
+    match NonZeroI32::new((errno as i32).saturating_neg()) {
         // SAFETY: An `Error` holds a negative error number and nothing else.
         Some(n) => unsafe { transmute::<NonZeroI32, Error>(n) },
         None => panic!(),

@@ -12,6 +12,7 @@ pub mod mm;
 mod modules;
 pub mod net;
 pub mod nr;
+pub mod numbers;
 pub mod prelude;
 pub mod probe;
 pub mod spare;

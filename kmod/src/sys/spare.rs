@@ -24,7 +24,7 @@ static CLAIMED: AtomicUsize = AtomicUsize::new(0);
 fn with_more(claimed: usize, bytes: usize) -> Option<usize> {
     // SAFETY: No preconditions.
     let pages = usize::try_from(unsafe { c::si_mem_available() }).ok()?;
-    let room = (pages * PAGE_SIZE).checked_sub(SPARE_BYTES)?;
+    let room = pages.saturating_mul(PAGE_SIZE).checked_sub(SPARE_BYTES)?;
     claimed.checked_add(bytes).filter(|sum| *sum <= room)
 }
 

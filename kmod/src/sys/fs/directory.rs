@@ -36,7 +36,7 @@ unsafe extern "C" fn note(
     }
     // SAFETY: The caller guarantees this.
     r.hash = unsafe { c::jhash(name.cast(), length as u32, r.hash) };
-    r.entries += 1;
+    r.entries = r.entries.saturating_add(1);
     true
 }
 

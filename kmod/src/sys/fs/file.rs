@@ -313,7 +313,7 @@ pub(in crate::sys) unsafe fn replace_fops(file: *mut c::file, new: &'static c::f
 
 /// A copy of `text` with a zero at its end.
 pub(in crate::sys) fn zero_ended(text: &[u8]) -> Result<KVec<u8>> {
-    let mut v = KVec::with_capacity(text.len() + 1, GFP_KERNEL)?;
+    let mut v = KVec::with_capacity(text.len().saturating_add(1), GFP_KERNEL)?;
     v.extend_from_slice(text, GFP_KERNEL)?;
     v.push(0, GFP_KERNEL)?;
     Ok(v)
@@ -377,11 +377,11 @@ pub fn install(fds: KVVec<OpenFd>) -> Result {
         return Ok(());
     };
     let mut holes = KVVec::<c_int>::new();
-    holes.reserve(last as usize + 1, GFP_KERNEL)?;
+    holes.reserve((last as usize).saturating_add(1), GFP_KERNEL)?;
     // SAFETY: The caller is a user task.
     let limit = unsafe {
         c::ssi_fds_close();
-        c::ssi_fd_limit(u64::from(last) + 1)
+        c::ssi_fd_limit(u64::from(last).saturating_add(1))
     };
     let mut fds = fds.into_iter().peekable();
     let mut r = Ok(());

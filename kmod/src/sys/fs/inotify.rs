@@ -36,13 +36,13 @@ impl<'a> Inotify<'a> {
     /// # Errors
     /// `E2BIG` when they need more than about `max` bytes; `ENOMEM`.
     pub fn events(&self, max: usize) -> Result<KVVec<u8>> {
-        let mut room = 4096;
+        let mut room = 4096usize;
         loop {
             let mut v = KVVec::of_zeros(room)?;
             // SAFETY: The file is one of inotify; the buffer has the length given.
             let n = unsafe { c::ssi_inotify_events(self.0.raw(), v.as_mut_ptr(), room as c_int) };
             match length(n as isize) {
-                Err(e) if e == E2BIG && room < max => room *= 4,
+                Err(e) if e == E2BIG && room < max => room = room.saturating_mul(4),
                 n => {
                     v.truncate(n?);
                     return Ok(v);

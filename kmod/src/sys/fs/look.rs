@@ -270,8 +270,9 @@ impl Held {
         }
         // SAFETY: Only the address is used.
         o.pair = unsafe { c::ssi_own_key(b.inode.cast()) };
-        o.bytes = u64::from(slots) * crate::sys::mm::PAGE64;
-        if is_anonymous && readers <= 1 && writers <= 1 && readers + writers == files {
+        o.bytes = u64::from(slots).saturating_mul(crate::sys::mm::PAGE64);
+        if is_anonymous && readers <= 1 && writers <= 1 && readers.saturating_add(writers) == files
+        {
             o.end = (b.access & c::FMODE_WRITE != 0).into();
             return Some((OwnKind::Pipe, files));
         }

@@ -44,7 +44,7 @@ pub fn write_closed(user: u32, ended: Option<Opener>) -> bool {
 /// When the cache has last expired for a user, in jiffies, or 0. Users who share an entry only ask the server more often.
 fn expiry_of(user: u32) -> Option<&'static AtomicUsize> {
     static ALL: [AtomicUsize; 251] = [const { AtomicUsize::new(0) }; 251];
-    ALL.get(user as usize % ALL.len())
+    ALL.get((user as usize).checked_rem(ALL.len())?)
 }
 
 /// Has this node ask the server again about each file and directory that a user may have changed on another node, when he next

@@ -164,7 +164,7 @@ impl Held {
     pub fn text(&self, max: usize) -> Result<KVVec<u8>> {
         // SAFETY: The file keeps its operations.
         let show = unsafe { (*(*self.raw()).f_op).show_fdinfo }.ok_or(EOPNOTSUPP)?;
-        let mut size = 4096;
+        let mut size = 4096usize;
         loop {
             let mut v = KVVec::of_zeros(size)?;
             let mut text = c::seq_file {
@@ -181,7 +181,7 @@ impl Held {
             if size >= max {
                 return Err(E2BIG);
             }
-            size *= 4;
+            size = size.saturating_mul(4);
         }
     }
 
@@ -222,7 +222,7 @@ impl Held {
             if n == 0 {
                 return Ok(text);
             }
-            if text.len() + n > max {
+            if text.len().saturating_add(n) > max {
                 return Err(E2BIG);
             }
             text.extend_from_slice(part.get(..n).unwrap_or_default(), GFP_KERNEL)?;
@@ -346,8 +346,9 @@ impl Held {
             if opener != user {
                 return Err(EACCES);
             }
-            let wanted =
-                c::MAY_OPEN | (u32::from(reads) * c::MAY_READ) | (u32::from(writes) * c::MAY_WRITE);
+            let wanted = c::MAY_OPEN
+                | if reads { c::MAY_READ } else { 0 }
+                | if writes { c::MAY_WRITE } else { 0 };
             // SAFETY: As above.
             to_result(unsafe {
                 c::inode_permission(c::file_mnt_idmap(f), inode, wanted as c_int)
@@ -567,7 +568,7 @@ impl<'a> Socket<'a> {
                 f(data)
             });
         }
-        let mut got = Returned::new(bytes + 1, 0)?;
+        let mut got = Returned::new(bytes.saturating_add(1), 0)?;
         let before = self.1.peek_from(0);
         let mut all = || loop {
             // The next message, or all that a stream contains.
@@ -607,7 +608,7 @@ impl<'a> Socket<'a> {
                 fds.push(file.clone().install(true)?, GFP_KERNEL)?;
             }
             let fds = fds.as_slice().as_bytes();
-            let bytes = size_of::<c::cmsghdr>() + fds.len();
+            let bytes = size_of::<c::cmsghdr>().saturating_add(fds.len());
             let mut control = KVec::new();
             for part in [
                 bytes.as_bytes(),

@@ -14,7 +14,7 @@ pub const MAX_MESSAGE_BYTES: u32 = 16 << 10;
 const MAX_BYTES: u64 = 1000 << 10;
 
 fn room_of(s: &QueueState) -> u64 {
-    u64::from(s.capacity) * (u64::from(s.message_bytes) + 16)
+    u64::from(s.capacity).saturating_mul(u64::from(s.message_bytes).saturating_add(16))
 }
 
 impl Held {

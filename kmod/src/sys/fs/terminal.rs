@@ -259,7 +259,7 @@ impl Master {
         let mut done = 0;
         while let Some(rest) = text.get(done..).filter(|rest| !rest.is_empty()) {
             match self.0.write(rest, -1, 0) {
-                Ok(n) if n > 0 => done += n,
+                Ok(n) if n > 0 => done = n.saturating_add(done),
                 _ => break,
             }
         }

@@ -45,9 +45,11 @@ unsafe impl Sync for Note {}
 impl Note {
     /// One for the caller, if there is room.
     fn new() -> Option<Self> {
-        let count = &COUNTS[group_of(kernel::current!().uid().into_raw().val)];
+        let count = COUNTS.get(group_of(kernel::current!().uid().into_raw().val))?;
         count
-            .fetch_update(Relaxed, Relaxed, |n| (n < MAX_NOTES).then_some(n + 1))
+            .fetch_update(Relaxed, Relaxed, |n| {
+                n.checked_add(1).filter(|n| *n <= MAX_NOTES)
+            })
             .ok()?;
         Some(Self(
             // SAFETY: The task is the caller, so it has a PID.

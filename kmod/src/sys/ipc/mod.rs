@@ -57,7 +57,7 @@ impl<'a> Users<'a> {
             let (mut found, n) = (Use::default(), self.0.len() as c_int);
             // SAFETY: There are as many tasks, which are referenced.
             let at = unsafe { c::ssi_ipc_next(kind as u32, index, self.0.as_ptr(), n, &mut found) };
-            index = at + 1;
+            index = at.saturating_add(1);
             (at >= 0).then_some(found)
         })
     }
@@ -68,14 +68,14 @@ impl<'a> Users<'a> {
     /// `EIDRM`; `E2BIG`; `ENOMEM`.
     pub fn describe(&self, kind: IpcKind, id: u32) -> Result<KVVec<u8>> {
         let (tasks, n) = (self.0.as_ptr(), self.0.len() as c_int);
-        let mut max = 4096;
+        let mut max = 4096usize;
         loop {
             let mut room = KVVec::of_zeros(max)?;
             let to = room.as_mut_ptr();
             // SAFETY: As above; the buffer has that size.
             let bytes = unsafe { c::ssi_ipc_describe(kind as u32, id, tasks, n, to, max as c_int) };
             match length(bytes as isize) {
-                Err(e) if e == E2BIG && max < MAX_OBJECT_BYTES => max *= 2,
+                Err(e) if e == E2BIG && max < MAX_OBJECT_BYTES => max = max.saturating_mul(2),
                 bytes => {
                     room.truncate(bytes?);
                     return Ok(room);

@@ -30,7 +30,7 @@ impl ParkAreas {
     /// `EBUSY` when there is another one; `ENOMEM`.
     pub fn new(park: fn() -> Parked) -> Result<Self> {
         let mut code = KVec::from_elem(INT3, PAGE, GFP_KERNEL)?;
-        code[PAGE - SYSCALL.len()..].copy_from_slice(&SYSCALL);
+        *code.last_chunk_mut().ok_or(EINVAL)? = SYSCALL;
         PAGES.put(Arc::new((DataPage::new(None, &code)?, park), GFP_KERNEL)?)?;
         // SAFETY: The slot proves that the pseudo file system does not exist.
         unsafe { crate::sys::fs::file::mount_pseudo() }.inspect_err(|_| drop(PAGES.take()))?;
@@ -113,14 +113,20 @@ impl Caller {
         };
         let map = |at: u64, offset: u64, prot: u32, flags: u32| {
             let (prot, flags) = (c::PROT_READ | prot, c::MAP_PRIVATE | flags);
-            self.mmap(Some(&file), (at, bytes - offset), prot, flags, offset)
+            let rest = bytes.checked_sub(offset).ok_or(EINVAL)?;
+            self.mmap(Some(&file), (at, rest), prot, flags, offset)
         };
         // The area does not count against the limit of locked memory, nor are its pages needed at once.
         // SAFETY: The caller has memory.
         let locks = unsafe { c::ssi_future_locks_set(0) };
         let fixed = if at == 0 { 0 } else { c::MAP_FIXED_NOREPLACE };
         let base = map(at, 0, c::PROT_EXEC, fixed).and_then(|base| {
-            let slots = map(base + SLOTS, SLOTS, c::PROT_WRITE, c::MAP_FIXED);
+            let slots = map(
+                base.saturating_add(SLOTS),
+                SLOTS,
+                c::PROT_WRITE,
+                c::MAP_FIXED,
+            );
             if slots.is_err() {
                 let _ = self.unmap(base, bytes);
             }

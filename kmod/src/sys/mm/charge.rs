@@ -56,7 +56,7 @@ impl Payer {
 
     /// Whether it and the machine have so much free memory that no page must be reclaimed first.
     pub fn has_room_for(&self, bytes: u64) -> bool {
-        let pages = PLENTY + bytes as usize / PAGE;
+        let pages = PLENTY.saturating_add(bytes as usize / PAGE);
         let has =
             |(used, limit): (usize, _)| limit == UNLIMITED || used.wrapping_add(pages) < limit;
         machine_has_plenty() && self.counters().all(has)

@@ -83,15 +83,18 @@ impl MmapGuard<'_> {
         let Some(area) = self.ordinary(addr).filter(|_| !pages.is_empty()) else {
             return Size::Small(0);
         };
-        let in_table = ((HUGE_BYTES - addr % HUGE_BYTES) / PAGE64) as usize;
+        let in_table = (HUGE_BYTES.saturating_sub(addr % HUGE_BYTES) / PAGE64) as usize;
         let count = pages.len().min(in_table).min(area.pages_from(addr));
         // SAFETY: The memory is locked, and the entries are in one table and one mapping.
         unsafe {
             with_entry(area, addr, |entry| match entry {
-                Entry::Huge(value) => {
-                    pages[0] = anonymous(c::pmd_pfn(value));
-                    pages[0].as_ref().map_or(Size::Small(count), |_| Size::Huge)
-                }
+                Entry::Huge(value) => match (pages.first_mut(), anonymous(c::pmd_pfn(value))) {
+                    (Some(first), page @ Some(_)) => {
+                        *first = page;
+                        Size::Huge
+                    }
+                    _ => Size::Small(count),
+                },
                 Entry::Small(first) => {
                     for (k, page) in pages.iter_mut().take(count).enumerate() {
                         let value = first.add(k).read_volatile();
@@ -211,7 +214,7 @@ impl Memory {
         unsafe {
             let pages = c::get_mm_counter_sum(self.raw(), c::MM_ANONPAGES as i32);
             let stack = (*self.raw()).__bindgen_anon_1.start_stack;
-            (stack as u64, pages as u64 * PAGE64)
+            (stack as u64, (pages as u64).saturating_mul(PAGE64))
         }
     }
 }

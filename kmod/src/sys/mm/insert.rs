@@ -71,7 +71,7 @@ impl NewPage {
         for (k, from) in (first..count).zip(data.chunks_exact(PAGE)) {
             let from = from.as_ptr().cast_mut().cast();
             // SAFETY: The folio has this page, and nobody else has the folio.
-            unsafe { c::copy_page(self.page.address().byte_add(k * PAGE), from) };
+            unsafe { c::copy_page(self.page.address().cast::<[u8; PAGE]>().add(k).cast(), from) };
         }
     }
 }
@@ -190,7 +190,9 @@ impl<'a> Inserter<'a> {
         }
         let from = if is_huge { &mut all[..] } else { &mut one[..] };
         let compound = if is_huge { c::MIGRATE_PFN_COMPOUND } else { 0 };
-        from[0] = c::MIGRATE_PFN_MIGRATE | compound;
+        if let Some(first) = from.first_mut() {
+            *first = c::MIGRATE_PFN_MIGRATE | compound;
+        }
         let without = VM_UFFD_MISSING | if is_shared { VM_WRITE } else { 0 };
         // SAFETY: The memory is locked, the range is in the mapping, and the folio is new. The kernel takes its own reference.
         unsafe {
@@ -203,10 +205,12 @@ impl<'a> Inserter<'a> {
                 dst: &mut to,
                 npages: 1,
                 start: addr as usize,
-                end: addr as usize + bytes,
+                end: (addr as usize).saturating_add(bytes),
                 ..core::mem::zeroed()
             });
-            let is_mapped = from[0] & c::MIGRATE_PFN_MIGRATE != 0;
+            let is_mapped = from
+                .first()
+                .is_some_and(|e| e & c::MIGRATE_PFN_MIGRATE != 0);
             if is_mapped && is_huge && !self.has_paid_for(&new.page) {
                 // The process has just changed its cgroup. What it has written meanwhile stays in the page.
                 c::zap_vma_range(self.area.raw(), addr as usize, bytes);

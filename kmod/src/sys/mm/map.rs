@@ -80,7 +80,8 @@ impl Caller {
         let memory = self.memory();
         let mut locked = memory.lock_write();
         let mut area = locked.lookup_mut(at).ok_or(EINVAL)?;
-        let is_new = area.start() == at && area.end() - at == len && !area.has_own_pages();
+        let is_new =
+            area.start() == at && at.checked_add(len) == Some(area.end()) && !area.has_own_pages();
         if !is_new || area.has(VM_SPECIAL) || is_hugetlb(area.flags()) {
             return Err(EINVAL);
         }
@@ -130,7 +131,7 @@ impl Caller {
             ranges.find(|&(start, end)| start < keep || end > keep_end)
         };
         while let Some((start, end)) = next(at) {
-            self.unmap(start, end - start)?;
+            self.unmap(start, (start..end).length())?;
             at = end;
         }
         Ok(())

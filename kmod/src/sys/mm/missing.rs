@@ -169,12 +169,14 @@ impl Missing<'_> {
         let at = addr as usize;
         self.holds(addr, PAGE64)
             // SAFETY: The memory is locked, and the address is in this mapping.
-            && unsafe { c::ssi_skip_hole(self.mm(), at, at + PAGE, false) } != at
+            && unsafe { c::ssi_skip_hole(self.mm(), at, at.saturating_add(PAGE), false) } != at
     }
 
     /// Whether a page of this size can be at `addr` in it.
     pub fn holds(&self, addr: u64, bytes: u64) -> bool {
-        addr & (bytes - 1) == 0 && self.start() <= addr && addr.saturating_add(bytes) <= self.end()
+        addr & bytes.wrapping_sub(1) == 0
+            && self.start() <= addr
+            && addr.saturating_add(bytes) <= self.end()
     }
 }
 

@@ -39,6 +39,15 @@ pub const PAGE: usize = 4096;
 /// The same number, for addresses.
 pub const PAGE64: u64 = PAGE as u64;
 
+/// The addresses of so many pages from `start` on.
+///
+/// # Errors
+/// `EFAULT` when they would pass the last address.
+pub fn pages_at(start: u64, count: usize) -> Result<core::ops::Range<u64>> {
+    let bytes = PAGE64.checked_mul(count as u64).ok_or(EFAULT)?;
+    Ok(start..start.checked_add(bytes).ok_or(EFAULT)?)
+}
+
 /// One mapping.
 #[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
@@ -133,11 +142,14 @@ impl Memory {
     /// `E2BIG` when there are more than a migration carries; `ETIMEDOUT`, `ENOMEM`.
     pub fn vmas(&self) -> Result<(KVVec<Vma>, KVVec<u8>)> {
         // Ranges of guard pages have records, too, and no setting limits them.
-        let most = (2 * self.mappings()).clamp(65_536, MAX_MAPPINGS);
+        let most = self
+            .mappings()
+            .saturating_mul(2)
+            .clamp(65_536, MAX_MAPPINGS);
         let mut max = self.mappings().clamp(64, most);
         loop {
             match self.vmas_up_to(max) {
-                Err(e) if e == E2BIG && max < most => max = (max * 4).min(most),
+                Err(e) if e == E2BIG && max < most => max = max.saturating_mul(4).min(most),
                 r => return r,
             }
         }
@@ -145,7 +157,7 @@ impl Memory {
 
     fn vmas_up_to(&self, max: usize) -> Result<(KVVec<Vma>, KVVec<u8>)> {
         let mut v = KVVec::from_elem(Vma::default(), max, GFP_KERNEL)?;
-        let mut paths = KVVec::of_zeros(max * 128)?;
+        let mut paths = KVVec::of_zeros(max.saturating_mul(128))?;
         let mut patience_ms = vma::LOCK_MS;
         // SAFETY: The memory is referenced.
         let lock = unsafe { vma::MmapGuard::<false>::within(self.raw(), &mut patience_ms) };
@@ -441,7 +453,7 @@ pub fn shows_pages(fd: u32) -> bool {
 /// The memory of this machine.
 pub fn total_bytes() -> u64 {
     // SAFETY: No requirements.
-    unsafe { c::totalram_pages() as u64 * PAGE64 }
+    PAGE64.saturating_mul(unsafe { c::totalram_pages() } as u64)
 }
 
 /// Whether the flags are those of a mapping of huge pages.

@@ -46,7 +46,7 @@ impl Pinned {
     /// Its contents.
     pub fn bytes(&self) -> &[u8] {
         // SAFETY: By the invariant.
-        unsafe { core::slice::from_raw_parts(self.start, self.pages.len() * PAGE) }
+        unsafe { core::slice::from_raw_parts(self.start, self.pages.len().saturating_mul(PAGE)) }
     }
 
     /// Copies whole pages to the page `first` and those after it, as far as there is room.
@@ -55,7 +55,7 @@ impl Pinned {
             // SAFETY: Both have this page.
             unsafe {
                 c::copy_page(
-                    self.start.add(k * PAGE).cast(),
+                    self.start.cast::<[u8; PAGE]>().add(k).cast(),
                     from.as_ptr().cast_mut().cast(),
                 )
             };

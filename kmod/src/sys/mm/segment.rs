@@ -12,6 +12,7 @@ use crate::dsm::wire::{Attributes, ID_BITS, MAX_BYTES};
 use crate::sys::c;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::inode::VfsInode;
+use crate::sys::numbers::slot;
 use crate::sys::prelude::*;
 use crate::sys::sync::single::{Claim, Single};
 use core::ptr::NonNull;
@@ -165,7 +166,7 @@ pub(in crate::sys) unsafe fn iget(
         let is_new = c::inode_state_read_once(inode) & c::I_NEW != 0;
         if is_new {
             let (of_inode, of_file) =
-                (*(*sb).s_fs_info.cast::<Tables>())[usize::from(a.is_directory())];
+                *slot(&*(*sb).s_fs_info.cast::<Tables>(), a.is_directory().into());
             // The kernel leaves the mode of the last inode in this memory.
             (*inode).i_mode = c::S_IFDIR as u16;
             (*inode).i_op = of_inode;

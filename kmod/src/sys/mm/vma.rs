@@ -167,7 +167,7 @@ impl<const WRITES: bool> MmapGuard<'_, WRITES> {
             let start_ns = task::now_ns();
             // SAFETY: As above.
             is_locked = unsafe { queue_for(mm, WRITES, *patience_ms) } == Ok(true);
-            let waited_ms = (task::now_ns() - start_ns).div_ceil(1_000_000);
+            let waited_ms = task::now_ns().saturating_sub(start_ns).div_ceil(1_000_000);
             *patience_ms = patience_ms.saturating_sub(waited_ms as u32);
         }
         is_locked.then(|| Self(mm, PhantomData))

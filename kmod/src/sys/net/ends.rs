@@ -108,7 +108,7 @@ impl Ends {
         const ACK: u16 = 0x10;
         // SAFETY: The caller guarantees this. The kernel checks the range, and the buffer has this length.
         let copy = |at: c_int, to: &mut [u8]| unsafe {
-            let at = c::skb_network_offset(packet) + at;
+            let at = c::skb_network_offset(packet).saturating_add(at);
             (c::skb_copy_bits(packet, at, to.as_mut_ptr().cast(), to.len() as c_int) == 0)
                 .then_some(())
         };
@@ -116,7 +116,7 @@ impl Ends {
         copy(0, &mut head)?;
         let (protocol, bytes, from, to) = match is_six {
             true => (head[6], 40, &head[8..], &head[24..]),
-            false => (head[9], (head[0] & 15) * 4, &head[12..], &head[16..]),
+            false => (head[9], (head[0] & 15) << 2, &head[12..], &head[16..]),
         };
         copy(bytes.into(), tcp.as_mut_bytes())?;
         let begins = u16::from_be(tcp[6]) & (SYN | ACK) == SYN;
@@ -204,13 +204,20 @@ impl Ends {
     }
 
     /// Writes them into the state of a socket.
-    pub(super) fn store(&self, state: &mut [u8], is_six: bool) {
-        let from = if is_six { 0 } else { 12 };
-        let mut put = |at: usize, value: &[u8]| state[at..][..value.len()].copy_from_slice(value);
+    pub(super) fn store(&self, state: &mut [u8], is_six: bool) -> Result {
+        let (local, peer) = match is_six {
+            true => (&self.local[..], &self.peer[..]),
+            false => (&self.local[12..], &self.peer[12..]),
+        };
+        let mut put = |at: usize, value: &[u8]| -> Result {
+            let field = state.get_mut(at..at.saturating_add(value.len()));
+            field.ok_or(EBADMSG)?.copy_from_slice(value);
+            Ok(())
+        };
         let port = self.local_port.to_be_bytes();
-        put(offset_of!(c::ssi_inet, local), &self.local[from..]);
-        put(offset_of!(c::ssi_inet, peer), &self.peer[from..]);
-        put(offset_of!(c::ssi_inet, local_port), &port[..]);
+        put(offset_of!(c::ssi_inet, local), local)?;
+        put(offset_of!(c::ssi_inet, peer), peer)?;
+        put(offset_of!(c::ssi_inet, local_port), &port[..])
     }
 
     /// Whether its peer is the socket that is bound to `other`.
@@ -378,6 +385,6 @@ impl Connection {
 
     pub(super) fn abort(&self) {
         // SAFETY: It is referenced. Any state will do.
-        unsafe { c::tcp_abort(self.0.as_ptr(), -ECONNABORTED.to_errno()) };
+        unsafe { c::tcp_abort(self.0.as_ptr(), c::ECONNABORTED as c_int) };
     }
 }

@@ -40,7 +40,7 @@ impl Network {
     pub(super) fn connections(&self, states: u32) -> Result<impl Iterator<Item = Connection>> {
         let mut found = KVVec::new();
         while self.collect(states, &mut 0, &mut found) {
-            let room = BATCH * found.len().max(BATCH);
+            let room = found.len().max(BATCH).saturating_mul(BATCH);
             found = KVVec::with_capacity(room, GFP_KERNEL)?;
             (0..room).try_for_each(|_| found.push(None, GFP_KERNEL))?;
         }
@@ -59,7 +59,7 @@ impl Network {
     /// A peer that has got the answer to its SYN believes in a connection that no image could contain yet. Fails if that has to
     /// wait until the program accepts another one.
     fn finish_handshakes(&self) -> Result {
-        let (end_ns, mut one) = (task::now_ns() + HANDSHAKE_NS, [None]);
+        let (end_ns, mut one) = (task::now_ns().saturating_add(HANDSHAKE_NS), [None]);
         while task::now_ns() < end_ns && self.collect(c::TCPF_NEW_SYN_RECV, &mut 0, &mut one) {
             // SAFETY: It is referenced. A request stays one, and keeps its listener.
             let is_stuck = |request: Connection| unsafe {

@@ -48,11 +48,13 @@ pub fn register(handler: Handler) -> Result<Registration> {
         op.doit = Some(doit);
     }
     // The names need room for their zeros.
-    const { assert!(uapi::EVENTS.len() < 16 && uapi::FAMILY.len() < 16) };
-    f.events.name[..uapi::EVENTS.len()].copy_from_slice(uapi::EVENTS.as_bytes());
+    const EVENTS_BYTES: usize = uapi::EVENTS.len();
+    const FAMILY_BYTES: usize = uapi::FAMILY.len();
+    const { assert!(EVENTS_BYTES < 16 && FAMILY_BYTES < 16) };
+    f.events.name[..EVENTS_BYTES].copy_from_slice(uapi::EVENTS.as_bytes());
     // Events contain processes of all users, so only CAP_SYS_ADMIN may listen.
     f.events.flags = c::GENL_MCAST_CAP_SYS_ADMIN as u8;
-    f.raw.name[..uapi::FAMILY.len()].copy_from_slice(uapi::FAMILY.as_bytes());
+    f.raw.name[..FAMILY_BYTES].copy_from_slice(uapi::FAMILY.as_bytes());
     f.raw.version = uapi::VERSION.into();
     f.raw.module = &raw mut c::__this_module;
     f.raw.set_parallel_ops(1);

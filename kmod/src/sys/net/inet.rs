@@ -72,12 +72,12 @@ impl<'a> Inet<'a> {
 
     /// Whether its cgroup decides who reaches it.
     pub fn has_firewall(&self) -> bool {
+        const INGRESS: usize = c::CGROUP_INET_INGRESS as usize;
         let _rcu = kernel::sync::rcu::read_lock();
         // SAFETY: It is open, and keeps its cgroup. RCU keeps the list, which ends with an empty item.
         unsafe {
             let group = c::sock_cgroup_ptr(&raw mut (*self.0.sk()).sk_cgrp_data);
-            let list = (&raw const (*group).bpf.effective[c::CGROUP_INET_INGRESS as usize])
-                .read_volatile();
+            let list = (&raw const (*group).bpf.effective[INGRESS]).read_volatile();
             let list = list.cast::<c::bpf_prog_array>();
             !list.is_null() && !(*(*list).items.as_ptr()).prog.is_null()
         }
@@ -118,7 +118,7 @@ impl<'a> Inet<'a> {
             }
             c::release_sock(sk);
             if stage != Stage::Datagrams {
-                c::tcp_abort(sk, -ECONNABORTED.to_errno());
+                c::tcp_abort(sk, c::ECONNABORTED as c_int);
             }
         }
     }
@@ -150,7 +150,7 @@ unsafe fn save(sk: *mut c::sock, queued: usize, to: &mut KVVec<u8>, max: usize) 
         length(unsafe { c::ssi_inet_save(sk, queued as u32, to.as_mut_ptr(), to.len()) })
     };
     let bytes = write(&mut [])?;
-    if to.len() + bytes > max {
+    if to.len().saturating_add(bytes) > max {
         return Err(E2BIG);
     }
     let mut state = KVVec::of_zeros(bytes)?;

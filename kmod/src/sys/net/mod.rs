@@ -149,7 +149,8 @@ impl Socket {
         // SAFETY: The socket is valid; the parts describe `len` readable bytes and are only read.
         let r = unsafe { c::kernel_sendmsg(self.sock().raw(), &mut m, parts.as_mut_ptr(), 2, len) };
         let n = length(r as isize)?;
-        self.sent.add((n / RECORD_BYTES + 1) as u64, Relaxed);
+        self.sent
+            .add((n / RECORD_BYTES).saturating_add(1) as u64, Relaxed);
         Ok(n)
     }
 
@@ -159,7 +160,7 @@ impl Socket {
     /// `ENODATA` when the peer has ended the connection while `buf` is empty, otherwise `ECONNRESET`; `EPROTO` for a TLS
     /// record that is neither data nor the end; `EINVAL` when there is no capacity; the error that broke the connection.
     pub fn receive<A: Allocator>(&self, buf: &mut Vec<u8, A>, least: usize, most: usize) -> Result {
-        let (least, most) = (buf.len() + least, buf.len() + most);
+        let [least, most] = [least, most].map(|more| buf.len().saturating_add(more));
         if least > most || most > buf.capacity() {
             return Err(EINVAL);
         }
@@ -176,7 +177,7 @@ impl Socket {
             let mut m = c::msghdr::default();
             m.__bindgen_anon_1.msg_control = control.as_mut_ptr().cast();
             m.msg_controllen = size_of_val(&control);
-            let room = most - done;
+            let room = most.saturating_sub(done);
             let mut part = c::kvec {
                 iov_base: buf.spare_capacity_mut().as_mut_ptr().cast(),
                 iov_len: room,
@@ -195,12 +196,15 @@ impl Socket {
             unsafe { buf.inc_len(n) };
             match record_type(&control) {
                 None | Some(RECORD_DATA) => {}
-                Some(RECORD_ALERT) if buf.get(done + 1) == Some(&ALERT_CLOSE_NOTIFY) => {
+                Some(RECORD_ALERT)
+                    if buf.get(done.saturating_add(1)) == Some(&ALERT_CLOSE_NOTIFY) =>
+                {
                     return Err(ended);
                 }
                 Some(_) => return Err(EPROTO),
             }
-            self.received.add((n / RECORD_BYTES + 1) as u64, Relaxed);
+            self.received
+                .add((n / RECORD_BYTES).saturating_add(1) as u64, Relaxed);
         }
         Ok(())
     }

@@ -30,7 +30,7 @@ impl Saved {
         // SAFETY: It has this size, and consists of numbers.
         let s = unsafe { head.as_ptr().cast::<c::ssi_inet>().read_unaligned() };
         *states = rest
-            .get(s.receive_bytes as usize + s.send_bytes as usize..)
+            .get((s.receive_bytes as usize).saturating_add(s.send_bytes as usize)..)
             .ok_or(EBADMSG)?;
         Ok(Self(s))
     }
@@ -82,13 +82,13 @@ impl Saved {
     /// Those of socket(2) and bind(2).
     pub fn try_port(&self, alone: bool) -> Result {
         let (s, mut name, mut raw) = (&self.0, [0u8; 28], core::ptr::null_mut());
-        let at = match (s.family, s.type_) {
-            (c::PF_INET, c::SOCK_STREAM | c::SOCK_DGRAM) => 4,
-            (c::PF_INET6, c::SOCK_STREAM | c::SOCK_DGRAM) => 8,
+        let address = match (s.family, s.type_) {
+            (c::PF_INET, c::SOCK_STREAM | c::SOCK_DGRAM) => &mut name[4..20],
+            (c::PF_INET6, c::SOCK_STREAM | c::SOCK_DGRAM) => &mut name[8..24],
             _ => return Err(EBADMSG),
         };
+        address.copy_from_slice(&octets(s.local));
         name[..4].copy_from_slice([s.family as u16, s.local_port].as_bytes());
-        name[at..at + 16].copy_from_slice(&octets(s.local));
         let reuse = match (alone, s.type_) {
             (false, _) => c::SK_FORCE_REUSE,
             // The connections of an earlier listener are no obstacle.
@@ -202,14 +202,14 @@ impl Ports {
         while !states.is_empty() {
             let mut rest = &*states;
             let one = Saved::take(&mut rest)?;
-            let bytes = states.len() - rest.len();
+            let bytes = states.len().saturating_sub(rest.len());
             let kept = Some(one.ends()).filter(|ends| self.outside.get(ends).is_some());
             let ends = kept.or_else(|| one.ends().renamed(one.stage(), &self.names));
             // A socket without a peer that has no new name stays on this machine.
             ends.or(Some(one.ends()).filter(|ends| ends.peer_port == 0))
                 .ok_or(EOPNOTSUPP)?
-                .store(states, one.0.family == c::PF_INET6);
-            states = &mut states[bytes..];
+                .store(states, one.0.family == c::PF_INET6)?;
+            states = states.get_mut(bytes..).ok_or(EBADMSG)?;
         }
         Ok(())
     }

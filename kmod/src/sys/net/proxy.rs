@@ -187,7 +187,9 @@ impl<'a> Blank<'a> {
             (*new).socket = s;
             (&raw mut (*new).object).write(object.clone());
             (&raw mut (*new).calls).write(object);
-            (*new).peer[..peer_bytes].copy_from_slice(&peer[..peer_bytes]);
+            for (to, from) in (*new).peer.iter_mut().zip(peer) {
+                *to = *from;
+            }
             (*new).peer_bytes.store(peer_bytes, Relaxed);
             c::sock_init_data(s, sk);
             c::ssi_sock_init_unix_lock(sk);
@@ -481,8 +483,13 @@ pub(in crate::sys) unsafe extern "C" fn missed_option(
             copied(c::copy_from_sockptr((&raw mut room).cast(), length, 4))?;
             let (name, room) = (name as u32, usize::try_from(room)?);
             if name == c::SO_ERROR {
-                let error: c_int = s.calls.take_error(s).err().map_or(0, |e| -e.to_errno());
-                put(value, &error.to_ne_bytes()[..room.min(4)])?;
+                let error: c_int = s
+                    .calls
+                    .take_error(s)
+                    .err()
+                    .map_or(0, |e| e.to_errno().saturating_neg());
+                let bytes = error.to_ne_bytes();
+                put(value, bytes.get(..room).unwrap_or(&bytes))?;
                 return put_length(room.min(4));
             }
             let whole = s.calls.long_option(s, name)?;

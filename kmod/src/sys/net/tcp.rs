@@ -61,7 +61,10 @@ impl<'a> Tcp<'a> {
             }
             let now = c::get_jiffies_64() as u32;
             let most = c::tcp_current_ssthresh(sk).min((*tp).snd_cwnd_clamp);
-            let needed = (bytes / (*tp).mss_cache.max(1)).saturating_add(2);
+            let needed = bytes
+                .checked_div((*tp).mss_cache)
+                .unwrap_or(bytes)
+                .saturating_add(2);
             let segments = needed.min(IDLE_SEGMENTS).min(most);
             if segments > c::tcp_snd_cwnd(tp) {
                 c::tcp_snd_cwnd_set(tp, segments);
@@ -82,7 +85,7 @@ impl Held {
         let Some(tcp) = self.as_socket().and_then(Tcp::of) else {
             return 0;
         };
-        let window = (CALLS_IN_WINDOW * bytes.min(MAX_MESSAGE_BYTES)) as c_int;
+        let window = CALLS_IN_WINDOW.saturating_mul(bytes.min(MAX_MESSAGE_BYTES)) as c_int;
         // SAFETY: It is TCP, and locked.
         tcp.locked(|sk, tp| unsafe {
             let buffer = c::tcp_space_from_win(sk, window).min(c::ssi_sock_max_rcvbuf(sk));

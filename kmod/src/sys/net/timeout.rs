@@ -19,7 +19,7 @@ impl Timeout {
 
     /// The same, and one more tick, because the first one has begun already.
     pub fn at_least(ms: u32) -> Self {
-        Self(Self::of_ms(ms).0 + 1)
+        Self(Self::of_ms(ms).0.saturating_add(1))
     }
 
     /// Whether the call must not wait.
@@ -51,7 +51,7 @@ impl Timeout {
             return Err(EAGAIN);
         }
         if self.0 != c::MAX_SCHEDULE_TIMEOUT {
-            self.0 -= step - left;
+            self.0 = self.0.saturating_sub(step.saturating_sub(left));
         }
         self.check_signals()
     }

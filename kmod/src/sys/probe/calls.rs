@@ -56,7 +56,7 @@ impl WaitProbe {
             // SAFETY: `entered` takes what this tracepoint gives.
             s.probe = Some(unsafe { trace::Probe::on(c"sys_enter", entered as *const ())? });
         }
-        s.users += 1;
+        s.users = s.users.saturating_add(1);
         Ok(Self(()))
     }
 }

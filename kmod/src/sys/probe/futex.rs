@@ -31,7 +31,9 @@ pub fn word_at(memory: &MmapGuard<'_>, address: u64) -> Word {
     let Some(area) = memory.lookup(address).filter(shows_file) else {
         return Word::default();
     };
-    let offset = (address - area.start()).wrapping_add(area.pgoff().wrapping_mul(PAGE64));
+    let offset = address
+        .wrapping_sub(area.start())
+        .wrapping_add(area.pgoff().wrapping_mul(PAGE64));
     Word {
         segment: area.with_file(Held::segment).unwrap_or(0).into(),
         offset: offset.into(),
@@ -147,7 +149,7 @@ pub fn call() -> Option<u32> {
     // SAFETY: Only the caller changes this field.
     let has_ring = unsafe { !(*task::current()).io_uring.is_null() };
     // A thread that ends releases its robust mutexes. io_uring also works while another call returns.
-    let is_returning = has_ring && !is_compat && syscall::result() != -i64::from(c::ENOSYS);
+    let is_returning = has_ring && !is_compat && syscall::result() != const { -(c::ENOSYS as i64) };
     match syscall::number() as u32 {
         _ if is_returning || has_flag(c::PF_EXITING | c::PF_IO_WORKER) => None,
         // The newer calls have one number for all programs.

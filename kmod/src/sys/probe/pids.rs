@@ -5,6 +5,7 @@
 use super::function::{Entry, OnDemand, Probe, Switch};
 use super::trace;
 use crate::sys::c;
+use crate::sys::numbers::slot;
 use crate::sys::prelude::*;
 use crate::sys::sync::single::{Claim, Single};
 use crate::sys::sync::turn::{TimedLock, Turn};
@@ -30,7 +31,7 @@ static CHOSEN: [Atomic<u64>; MARKS] = [const { Atomic::new(0) }; MARKS];
 
 fn mark(task: u64) -> &'static Atomic<u64> {
     let hash = task.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 52;
-    &CHOSEN[(hash as usize) % MARKS]
+    slot(&CHOSEN, hash as usize)
 }
 
 /// Gets the PID of a new task before that runs, and whether its parent chose it. Preemption is off.
@@ -183,7 +184,7 @@ unsafe fn choice_begins(call: &mut Entry) {
     unsafe {
         let level = c::ssi_pids_level(c::task_active_pid_ns(task::current()));
         if is_chooser()
-            && call.argument(2) == level + 1
+            && call.argument(2) == level.saturating_add(1)
             && *call.pointer::<u32>(1).add(level) == ALLOWED.load(Relaxed)
         {
             let own = c::override_creds(RIGHTS.load(Relaxed) as *const c::cred);

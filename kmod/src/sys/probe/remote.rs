@@ -187,6 +187,7 @@ const CALLS: &[(Named, usize, Function, Option<Function>)] = &[
 ];
 
 /// Programs make some of these calls all the time. So their places in [`CALLS`] are found by their numbers.
+#[allow(clippy::indexing_slicing, reason = "the compiler evaluates it")]
 static PLACES: [[u8; 2]; 512] = {
     let (mut places, mut k) = ([[u8::MAX; 2]; 512], 0);
     while k < CALLS.len() {
@@ -353,12 +354,15 @@ unsafe fn entered(entry: &mut Entry) {
     let is_compat = syscall::is_compat();
     let place = PLACES
         .get(regs.orig_ax)
-        .map(|both| both[usize::from(is_compat)]);
+        .map(|&[native, compat]| if is_compat { compat } else { native });
     let Some(&(call, at, (number, _), _)) = place.and_then(|k| CALLS.get(usize::from(k))) else {
         return;
     };
     let [arguments @ .., _, _] = syscall::arguments_in(regs, is_compat);
-    let (call, pid) = named(call, number, arguments[at] as i32, &arguments);
+    let Some(&argument) = arguments.get(at) else {
+        return;
+    };
+    let (call, pid) = named(call, number, argument as i32, &arguments);
     if pid == -1 || pid == 0 && call != Named::Kill {
         return;
     }

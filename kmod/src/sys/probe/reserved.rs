@@ -4,6 +4,7 @@
 
 use crate::proto::id::PID_BITS;
 use crate::sys::c;
+use crate::sys::numbers::slot;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 use kernel::sync::rcu;
@@ -31,7 +32,7 @@ pub(super) fn clear_from(at: u32, range: Range<u32>) -> u32 {
         return at;
     }
     let _rcu = rcu::read_lock();
-    let (mut start, mut free) = (at, 0);
+    let (mut start, mut free) = (at, 0u32);
     for (searched, nr) in (0..).zip(Iterator::chain(at..range.end, range.start..at)) {
         if nr == range.start {
             (start, free) = (nr, 0);
@@ -40,9 +41,9 @@ pub(super) fn clear_from(at: u32, range: Range<u32>) -> u32 {
         if !unsafe { c::find_pid_ns(nr as i32, &raw mut c::init_pid_ns) }.is_null() {
             continue;
         }
-        match BITS[nr as usize / 8 % BYTES].load(Relaxed) >> (nr % 8) & 1 {
-            0 => free += 1,
-            _ => (start, free) = (nr + 1, 0),
+        match slot(&BITS, nr as usize / 8).load(Relaxed) >> (nr % 8) & 1 {
+            0 => free = free.saturating_add(1),
+            _ => (start, free) = (nr.saturating_add(1), 0),
         }
         if free > MARGIN.checked_shr(searched / PATIENCE).unwrap_or(0) {
             return start;

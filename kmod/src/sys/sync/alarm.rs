@@ -83,7 +83,7 @@ impl Alarm {
 
     /// Has the alarm ring after this time.
     pub fn set_within(self, ms: u32) {
-        self.set(now_ns().saturating_add(u64::from(ms) * 1_000_000));
+        self.set(now_ns().saturating_add(u64::from(ms).saturating_mul(1_000_000)));
     }
 }
 

@@ -24,7 +24,7 @@ impl Releases {
     pub fn wait(&self, until: Until, limit_ms: u32, mut attempt: impl FnMut() -> bool) -> Result {
         // SAFETY: This is one of the kernel's static queues. Others wait there for keys, so only wake_up_var() wakes it.
         let queue = unsafe { &*c::__var_waitqueue(self.0.as_ptr().cast()).cast::<WaitQueue>() };
-        let end_ns = task::now_ns() + u64::from(limit_ms) * 1_000_000;
+        let end_ns = task::now_ns().saturating_add(u64::from(limit_ms).saturating_mul(1_000_000));
         loop {
             let seen = self.0.load(Acquire);
             if attempt() {

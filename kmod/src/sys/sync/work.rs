@@ -52,8 +52,8 @@ impl Queue {
             Queue::Migrations => 1,
             Queue::Reports => 2,
             Queue::Installers => 3,
-            Queue::Requested(user) => SHARED + group_of(user),
-            Queue::Pushed(user) => SHARED + GROUPS + group_of(user),
+            Queue::Requested(user) => group_of(user).saturating_add(SHARED),
+            Queue::Pushed(user) => group_of(user).saturating_add(SHARED + GROUPS),
         }
     }
 }
@@ -234,7 +234,7 @@ pub fn sleep(ms: u32) {
 /// Like [`sleep`], for times that may be shorter than a tick.
 pub fn sleep_us(us: u32) {
     // SAFETY: May be called wherever sleeping is allowed.
-    unsafe { c::usleep_range_idle(us as usize, us as usize * 9 / 8) }
+    unsafe { c::usleep_range_idle(us as usize, (us as usize).saturating_mul(9) / 8) }
 }
 
 /// A random number other than 0.

@@ -93,14 +93,14 @@ pub fn family(root: u32) -> Result<KVVec<Member>> {
             .filter(|m| all.push_within_capacity(*m).is_err())
             .count();
         drop(rcu);
-        let n = all.len() + missing;
+        let n = all.len().saturating_add(missing);
         if n > MAX_MEMBERS {
             return Err(E2BIG);
         }
         if missing == 0 {
             return Ok(all);
         }
-        room = (n + n / 4).min(MAX_MEMBERS);
+        room = n.saturating_add(n / 4).min(MAX_MEMBERS);
     }
 }
 
@@ -130,11 +130,8 @@ pub fn set_parent_death_signal(sig: u32) {
 
 /// Whether a group, or a session, has more than one process on this node.
 pub fn has_several(number: u32, session: bool) -> bool {
-    let kind = if session {
-        c::PIDTYPE_SID
-    } else {
-        c::PIDTYPE_PGID
-    };
+    const SID: usize = c::PIDTYPE_SID as usize;
+    const PGID: usize = c::PIDTYPE_PGID as usize;
     let _rcu = rcu::read_lock();
     // SAFETY: RCU keeps the PID and its lists of tasks.
     unsafe {
@@ -142,7 +139,10 @@ pub fn has_several(number: u32, session: bool) -> bool {
         if pid.is_null() {
             return false;
         }
-        let first = (&raw const (*pid).tasks[kind as usize].first).read_volatile();
+        let first = match session {
+            true => (&raw const (*pid).tasks[SID].first).read_volatile(),
+            false => (&raw const (*pid).tasks[PGID].first).read_volatile(),
+        };
         !first.is_null() && !(&raw const (*first).next).read_volatile().is_null()
     }
 }

@@ -38,7 +38,7 @@ pub fn all(tid: u32) -> impl Iterator<Item = (u32, u32)> {
     let after = move |last: u32| {
         // SAFETY: As above.
         let look = |ns| unsafe {
-            let pid = c::find_ge_pid(last as i32 + 1, ns);
+            let pid = c::find_ge_pid((last as i32).saturating_add(1), ns);
             (c::pid_nr(pid) as u32, c::pid_nr_ns(pid, ns) as u32)
         };
         inside(tid, look).filter(|found| found.1 != 0)

@@ -220,7 +220,10 @@ impl TaskRef {
             if missing == 0 {
                 return Ok(all);
             }
-            all = KVec::with_capacity(all.len() + missing + 16, GFP_KERNEL)?;
+            all = KVec::with_capacity(
+                all.len().saturating_add(missing).saturating_add(16),
+                GFP_KERNEL,
+            )?;
         }
     }
 
@@ -310,7 +313,7 @@ pub fn now_ns() -> u64 {
 /// Sleeps for this time.
 pub fn sleep_ms(ms: u32) {
     // SAFETY: Callers may sleep.
-    unsafe { c::fsleep(1000 * ms as usize) }
+    unsafe { c::fsleep((ms as usize).saturating_mul(1000)) }
 }
 
 /// The module parameter `no_memory` of test builds.

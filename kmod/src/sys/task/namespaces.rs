@@ -59,13 +59,11 @@ unsafe fn describe_users(creds: &c::cred, n: &mut Namespaces) -> Option<*mut c::
     unsafe {
         loop {
             let (ns, more) = (&*at, fields(at));
-            let depth = usize::try_from(ns.level - 1)
-                .ok()
-                .filter(|depth| *depth < 2)?;
-            n.ids[depth] = [only(&ns.uid_map, uid)?, only(&ns.gid_map, gid)?];
-            n.keys[[Namespaces::USERS, Namespaces::NESTED][depth]] =
-                c::ssi_ns_number((&raw const ns.ns).cast());
-            n.limits[depth] = more.limits.cast::<[u64; 4]>().read();
+            let depth = usize::try_from(ns.level).ok()?.checked_sub(1)?;
+            let key = *[Namespaces::USERS, Namespaces::NESTED].get(depth)?;
+            *n.ids.get_mut(depth)? = [only(&ns.uid_map, uid)?, only(&ns.gid_map, gid)?];
+            *n.keys.get_mut(key)? = c::ssi_ns_number((&raw const ns.ns).cast());
+            *n.limits.get_mut(depth)? = more.limits.cast::<[u64; 4]>().read();
             let is_limited =
                 (0..c::UCOUNT_COUNTS as usize).any(|k| *more.counts.add(k) != i32::MAX as isize);
             let has_settings =
@@ -266,7 +264,7 @@ pub fn map_ids(n: &Namespaces) -> Result {
     unsafe {
         let ns = (*super::identity::own()).user_ns;
         let depth = ((*ns).level as usize).wrapping_sub(1);
-        let ([uid, gid], limits) = (*n.ids.get(depth).ok_or(EPERM)?, n.limits[depth]);
+        let (&[uid, gid], &limits) = n.ids.get(depth).zip(n.limits.get(depth)).ok_or(EPERM)?;
         if (*ns).owner.val == 0 || [uid, gid].contains(&u32::MAX) || ranges(&(*ns).uid_map).0 != 0 {
             return Err(EPERM);
         }

@@ -51,7 +51,7 @@ pub fn continue_usage(u: Usage, threads: &[(u32, [u64; 3])]) {
     for &(tid, mut used_ns) in threads {
         for (used, rest) in used_ns.iter_mut().zip(&mut left) {
             *used = (*used).min(*rest);
-            *rest -= *used;
+            *rest = rest.saturating_sub(*used);
         }
         // SAFETY: The caller is a user task, and there are three numbers.
         unsafe { c::ssi_thread_time_raise(tid, used_ns.as_ptr()) };
@@ -102,7 +102,7 @@ pub fn cwd() -> Result<KVec<u8>> {
 /// # Errors
 /// `EACCES`, `ENOENT`, `ENOTDIR`, `ENOMEM`.
 pub fn set_cwd(path: &[u8], follows_links: bool) -> Result {
-    let mut name = KVec::with_capacity(path.len() + 1, GFP_KERNEL)?;
+    let mut name = KVec::with_capacity(path.len().saturating_add(1), GFP_KERNEL)?;
     name.extend_from_slice(path, GFP_KERNEL)?;
     name.push(0, GFP_KERNEL)?;
     // SAFETY: It ends in a zero; the caller is a user task.

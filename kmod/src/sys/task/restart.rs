@@ -200,7 +200,9 @@ pub fn is_deadline_due() -> bool {
         c::task_unlock(t);
         is_due
     };
-    let all = core::iter::successors(pids::next_used(1), |last| pids::next_used(last.0 + 1));
+    let all = core::iter::successors(pids::next_used(1), |last| {
+        pids::next_used(last.0.checked_add(1)?)
+    });
     all.filter_map(|used| TaskRef::find(used.0)).any(is_due)
 }
 

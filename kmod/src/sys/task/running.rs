@@ -47,7 +47,7 @@ impl TaskRef {
         let nice = clamped(nice);
         // SAFETY: The task is referenced.
         let limit = unsafe { c::task_rlimit(self.as_ptr(), c::RLIMIT_NICE) };
-        if nice < self.nice() && !any && (20 - nice) as usize > limit {
+        if nice < self.nice() && !any && 20i32.saturating_sub(nice) as usize > limit {
             return Err(EACCES);
         }
         // SAFETY: As above.
@@ -62,7 +62,7 @@ impl TaskRef {
             let words = mask.len().min(c::cpumask_size() as usize / 8);
             mask.as_mut_ptr()
                 .copy_from((&raw const (*self.as_ptr()).cpus_mask).cast(), words);
-            words * 8
+            words.saturating_mul(8)
         }
     }
 
@@ -109,7 +109,13 @@ impl TaskRef {
         (new.size, new.nice) = (size_of::<Scheduling>() as u32, clamped(like.nice));
         if keep_slice {
             // SAFETY: The task is referenced.
-            new.runtime_ns = unsafe { u64::from((*t).se.custom_slice != 0) * (*t).se.slice };
+            new.runtime_ns = unsafe {
+                if (*t).se.custom_slice != 0 {
+                    (*t).se.slice
+                } else {
+                    0
+                }
+            };
         }
         if like.flags & Scheduling::KEEP_POLICY != 0 {
             new.policy = u32::MAX;

@@ -29,7 +29,7 @@ pub fn filters() -> Result<KVVec<KVVec<u8>>> {
     // SAFETY: It is the caller.
     for f in unsafe { chain(super::current()) } {
         let (mut one, mut bytes) = (KVVec::new(), 0);
-        let flags = u64::from(f.log) * c::SECCOMP_FILTER_FLAG_LOG as u64;
+        let flags = u64::from(f.log).saturating_mul(c::SECCOMP_FILTER_FLAG_LOG as u64);
         one.extend_from_slice(&flags.to_le_bytes(), GFP_KERNEL)?;
         // SAFETY: A filter keeps its original program, which is constant.
         let program = unsafe {
@@ -107,8 +107,9 @@ impl TaskRef {
         .iter()
         // SAFETY: The cgroup and its lists stay under that lock. Each list ends with an entry without a program.
         .any(|kind| unsafe {
-            let list = (*c::task_dfl_cgroup(self.as_ptr())).bpf.effective[*kind as usize];
-            !list.is_null() && !(*(*list).items.as_ptr()).prog.is_null()
+            let lists = &(*c::task_dfl_cgroup(self.as_ptr())).bpf.effective;
+            let list = lists.get(*kind as usize).and_then(|list| list.as_ref());
+            list.is_some_and(|list| !(*list.items.as_ptr()).prog.is_null())
         })
     }
 }

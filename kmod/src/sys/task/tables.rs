@@ -5,6 +5,7 @@
 use crate::sys::c;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Idle;
+use crate::sys::numbers::slot;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, TaskRef};
 use core::mem::MaybeUninit;
@@ -40,12 +41,12 @@ pub struct Tables {
 impl Tables {
     /// A number that is the same for all tasks that share it.
     pub fn key(&self, which: Table) -> u64 {
-        self.key[which as usize]
+        *slot(&self.key, which as usize)
     }
 
     /// The number of these tasks.
     pub fn users(&self, which: Table) -> u32 {
-        self.users[which as usize]
+        *slot(&self.users, which as usize)
     }
 
     /// Whether another process uses it, too.

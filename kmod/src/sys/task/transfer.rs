@@ -29,6 +29,13 @@ pub struct Returning {
     pub control_room: u64,
 }
 
+impl Returning {
+    /// Counts further bytes or messages in its result.
+    pub fn add(&mut self, more: u64) {
+        self.result = self.result.saturating_add(more);
+    }
+}
+
 /// An open file.
 #[derive(Clone, Copy, Default)]
 #[allow(missing_docs)]
@@ -321,7 +328,7 @@ impl Caller {
             c::iov_iter_truncate(iter, end);
             c::iov_iter_advance(iter, skip as usize);
             if file.socket().is_none() {
-                let quiet = c::RWF_NOSIGNAL * u32::from(c.flags & c::MSG_NOSIGNAL != 0);
+                let quiet = c::RWF_NOSIGNAL.saturating_mul((c.flags & c::MSG_NOSIGNAL != 0).into());
                 return match c.is_write {
                     true => count(c::vfs_iter_write(f, iter, null_mut(), quiet as c_int))
                         .inspect(|n| c::add_wchar(current(), *n as isize)),
@@ -365,13 +372,16 @@ impl Caller {
             let n = m.receive(&file, control, room, c.flags)?;
             if name_at != 0 {
                 let length = m.header.msg_namelen;
-                user_write(name_at, &name[..name_room.min(length as usize)])?;
+                user_write(
+                    name_at,
+                    name.get(..name_room.min(length as usize)).ok_or(EINVAL)?,
+                )?;
                 user_write(field!(at, msg_namelen), length.as_bytes())?;
             }
             return m.report(at, control).map(|()| n);
         }
         if name_room != 0 {
-            user_read(&mut name[..name_room], name_at)?;
+            user_read(name.get_mut(..name_room).ok_or(EINVAL)?, name_at)?;
             (m.header.msg_name, m.header.msg_namelen) =
                 (name.as_mut_ptr().cast(), name_room as i32);
         }
@@ -467,6 +477,8 @@ impl Caller {
             left
         };
         kernel::task::might_sleep();
-        (left < n).then(|| (n - left) as u64).ok_or(EFAULT)
+        (left < n)
+            .then(|| n.saturating_sub(left) as u64)
+            .ok_or(EFAULT)
     }
 }

@@ -25,32 +25,30 @@ pub fn next_process(mut from: u32) -> Option<TaskRef> {
             if let Some(task) = NonNull::new(c::pid_task(pid.as_ptr(), c::PIDTYPE_TGID)) {
                 return Some(Seen(task, &rcu).get());
             }
-            from = c::pid_nr(pid.as_ptr()) as u32 + 1;
+            from = (c::pid_nr(pid.as_ptr()) as u32).checked_add(1)?;
         }
     }
 }
 
 /// Copies the caller's memory from `start` to `end`, as far as it is present and fits, without waiting.
 fn take_present(start: usize, end: usize, to: &mut [u8]) -> &[u8] {
-    let (bytes, mut done) = (to.len().min(end - start), 0);
-    while done < bytes {
-        let at = start + done;
-        let n = (bytes - done).min(PAGE_SIZE - at % PAGE_SIZE);
+    let (bytes, mut done) = (to.len().min((start..end).len()), 0);
+    while let Some(rest @ [_, ..]) = to.get_mut(done..bytes) {
+        let at = start.saturating_add(done);
+        let n = rest.len().min(PAGE_SIZE.saturating_sub(at % PAGE_SIZE));
         // SAFETY: The buffer has room, and the address is checked.
-        if unsafe { c::copy_from_user_nofault(to[done..].as_mut_ptr().cast(), at as *const _, n) }
-            != 0
-        {
+        if unsafe { c::copy_from_user_nofault(rest.as_mut_ptr().cast(), at as *const _, n) } != 0 {
             break;
         }
-        done += n;
+        done = done.saturating_add(n);
     }
-    &to[..done]
+    to.get(..done).unwrap_or_default()
 }
 
 /// Copies the arguments in the caller's memory likewise, and returns their length.
 fn take_arguments([start, end, env_end]: [usize; 3], to: &mut [u8]) -> usize {
     let got = take_present(start, end, to);
-    if got.len() != end - start || got.last() == Some(&0) || env_end <= end {
+    if got.len() != (start..end).len() || got.last() == Some(&0) || env_end <= end {
         return got.len();
     }
     // The program has written a title over its arguments, and on into its environment.
@@ -85,7 +83,7 @@ impl TaskRef {
                 n = take_arguments(bounds, buffer);
                 c::kthread_unuse_mm(mm);
             } else if start < end {
-                let bytes = buffer.len().min(end - start).min(i32::MAX as usize) as c_int;
+                let bytes = buffer.len().min((start..end).len()).min(i32::MAX as usize) as c_int;
                 let to = buffer.as_mut_ptr().cast();
                 n = c::access_process_vm(self.as_ptr(), start, to, bytes, c::FOLL_ANON) as usize;
             }

@@ -49,9 +49,10 @@ pub fn tty_signals() -> u16 {
 /// # Errors
 /// `ENAMETOOLONG`, `EFAULT`, `ENOMEM`.
 pub fn user_text(from: u64, max: usize) -> Result<KVec<u8>> {
-    let mut text = KVec::of_zeros(max + 1)?;
+    let mut text = KVec::of_zeros(max.saturating_add(1))?;
     // SAFETY: The buffer has the length given; the copy checks the address.
-    let n = unsafe { c::strncpy_from_user(text.as_mut_ptr(), from as *const u8, max as isize + 1) };
+    let n =
+        unsafe { c::strncpy_from_user(text.as_mut_ptr(), from as *const u8, text.len() as isize) };
     let n = usize::try_from(n).map_err(|_| EFAULT)?;
     if n > max {
         return Err(ENAMETOOLONG);

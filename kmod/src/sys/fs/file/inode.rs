@@ -60,8 +60,10 @@ pub(super) fn fill_stat(s: &mut c::kstat, a: &Attr) {
     s.rdev = device(a.rdev_major.get(), a.rdev_minor.get());
     (s.uid.val, s.gid.val) = (a.uid.get(), a.gid.get());
     (s.size, s.blocks, s.blksize) = (a.size.get() as i64, a.blocks.get(), a.blksize.get());
-    let times = core::array::from_fn(|k| time(a.sec[k].get(), a.nsec[k].get()));
-    [s.atime, s.mtime, s.ctime, s.btime] = times;
+    let times = [&mut s.atime, &mut s.mtime, &mut s.ctime, &mut s.btime];
+    for (to, (sec, nsec)) in times.into_iter().zip(a.sec.iter().zip(&a.nsec)) {
+        *to = time(sec.get(), nsec.get());
+    }
 }
 
 impl Held {

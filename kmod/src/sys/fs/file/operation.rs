@@ -79,7 +79,7 @@ impl Held {
         // SAFETY: The copy consists of that many pages of vmalloc(). Both it and `data` have `n` bytes.
         unsafe {
             for (index, page) in pages.iter_mut().enumerate() {
-                page.bv_page = c::vmalloc_to_page(at.add(index * PAGE_SIZE).cast());
+                page.bv_page = c::vmalloc_to_page(at.cast::<[u8; PAGE_SIZE]>().add(index).cast());
                 page.bv_len = PAGE_SIZE as u32;
             }
             c::iov_iter_bvec(&mut iter, way, pages.as_ptr(), pages.len(), n);

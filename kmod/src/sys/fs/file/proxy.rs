@@ -474,7 +474,7 @@ fn show_position(text: &mut [u8], proxy: &Object) -> Option<usize> {
     let saved = end.checked_sub(line.len())?;
     text.get_mut(..line.len())?.copy_from_slice(line);
     text.copy_within(end.., line.len());
-    Some(text.len() - saved)
+    text.len().checked_sub(saved)
 }
 
 /// # Safety

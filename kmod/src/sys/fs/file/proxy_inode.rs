@@ -236,13 +236,13 @@ unsafe extern "C" fn read_folio(f: *mut c::file, folio: *mut c::folio) -> c_int 
         let (size, mut done) = (c::folio_size(folio), 0);
         let mut read = || {
             let (proxy, file) = (!f.is_null()).then(|| parts(f)).ok_or(EIO)?;
-            while done < size {
-                c::bvec_set_folio(&mut page, folio, size - done, done);
-                c::iov_iter_bvec(&mut to, c::ITER_DEST, &page, 1, size - done);
+            while let Some(left @ 1..) = size.checked_sub(done) {
+                c::bvec_set_folio(&mut page, folio, left, done);
+                c::iov_iter_bvec(&mut to, c::ITER_DEST, &page, 1, left);
                 let pos = c::folio_pos(folio).wrapping_add(done as i64);
                 match proxy.read(&file, pos, Op::MAPS, &mut Iter::from_raw(&mut to))? {
                     0 => break,
-                    n => done += n,
+                    n => done = n.saturating_add(done),
                 }
             }
             c::folio_zero_segment(folio, done, size);

@@ -59,13 +59,23 @@ unsafe extern "C" fn enqueue(
     let w = table.cast::<Waiter>();
     // SAFETY: The table is the first field of a `Waiter`. An entry without a head is zero, and in no queue.
     unsafe {
-        if let Some(k) = (0..MAX_QUEUES).find(|&k| (*w).heads[k].is_none()) {
-            (*w).heads[k] = Some(head);
-            (*w).entries[k].func = Some(wake);
-            (*w).entries[k].private = (&raw mut (*w).work).cast();
-            c::add_wait_queue(head, &raw mut (*w).entries[k]);
+        if let Some((k, free)) = (*w).heads.iter_mut().enumerate().find(|h| h.1.is_none()) {
+            *free = Some(head);
+            let entry = entry(w, k);
+            (*entry).func = Some(wake);
+            (*entry).private = (&raw mut (*w).work).cast();
+            c::add_wait_queue(head, entry);
         }
     }
+}
+
+/// The entry that belongs to the head number `k`. Other processors may be changing the entries, so there is no reference.
+///
+/// # Safety
+/// The waiter is valid, and has such a head.
+unsafe fn entry(w: *mut Waiter, k: usize) -> *mut c::wait_queue_entry {
+    // SAFETY: It has as many entries as heads.
+    unsafe { (&raw mut (*w).entries).cast::<c::wait_queue_entry>().add(k) }
 }
 
 impl Watch {
@@ -91,7 +101,7 @@ impl Drop for Watch {
         // SAFETY: The waiter is ours. It is freed when it is in no queue, and its work is done.
         unsafe {
             for (k, head) in (*w).heads.into_iter().flatten().enumerate() {
-                c::remove_wait_queue(head, &raw mut (*w).entries[k]);
+                c::remove_wait_queue(head, entry(w, k));
             }
             c::cancel_work_sync(&raw mut (*w).work);
             drop(KBox::from_raw(w));

@@ -19,6 +19,8 @@ type Map = *mut c::mnt_idmap;
 type Inode = *mut c::inode;
 type Dentry = *mut c::dentry;
 
+const NAME_MAX: usize = c::NAME_MAX as usize;
+
 pub(super) const OF_INODE: &c::inode_operations = &c::inode_operations {
     permission: Some(permission),
     lookup: Some(lookup),
@@ -61,7 +63,7 @@ unsafe fn name_in(to: &mut Name, directory: Inode, text: *const c::qstr) -> Resu
     unsafe {
         let text =
             core::slice::from_raw_parts((*text).name, c::ssi_segment_name_bytes(text) as usize);
-        let room = to.text[..c::NAME_MAX as usize].get_mut(..text.len());
+        let room = to.text[..NAME_MAX].get_mut(..text.len());
         room.ok_or(ENAMETOOLONG)?.copy_from_slice(text);
         to.directory.set((*directory).i_ino);
     }
@@ -174,7 +176,8 @@ unsafe extern "C" fn show_path(dentry: Dentry, buffer: *mut u8, room: c_int) -> 
             true => b"\0",
             false => b" (deleted)\0",
         };
-        let Some(at) = (room.max(0) as usize).checked_sub(path.len() + end.len()) else {
+        let Some(at) = (room.max(0) as usize).checked_sub(path.len().saturating_add(end.len()))
+        else {
             return ENAMETOOLONG.to_ptr();
         };
         let to = buffer.add(at);
@@ -192,7 +195,7 @@ pub(in crate::sys) fn nameless_path(top: &PathRef, path: &[u8], node: &Node) -> 
         d_dname: Some(show_path),
         ..*OF_DENTRY
     };
-    let copy = KVec::with_capacity(path.len() + 1, GFP_KERNEL_ACCOUNT)?;
+    let copy = KVec::with_capacity(path.len().saturating_add(1), GFP_KERNEL_ACCOUNT)?;
     let mut copy = KBox::new(copy, GFP_KERNEL_ACCOUNT)?;
     copy.extend_from_slice(path, GFP_KERNEL_ACCOUNT)?;
     copy.push(0u8, GFP_KERNEL_ACCOUNT)?;
@@ -393,16 +396,16 @@ unsafe extern "C" fn read_directory(file: *mut c::file, to: *mut c::dir_context)
         fs().list(last, &mut |one| {
             if *position == (*to).pos {
                 let (text, kind) = (
-                    &one.name.text[..c::NAME_MAX as usize],
+                    &one.name.text[..NAME_MAX],
                     c::fs_umode_to_dtype(one.kind.get() as u16),
                 );
                 let bytes = text.iter().take_while(|byte| **byte != 0).count();
                 if !c::dir_emit(to, text.as_ptr(), bytes as c_int, one.id.get(), kind.into()) {
                     return false;
                 }
-                (*to).pos += 1;
+                (*to).pos = (*to).pos.saturating_add(1);
             }
-            *position += 1;
+            *position = position.saturating_add(1);
             true
         })
     })

@@ -155,10 +155,10 @@ pub(in crate::sys) unsafe extern "C" fn map_pages(
     unsafe {
         let own = (*vmf).__bindgen_anon_1.pgoff;
         match (first < own)
-            .then(|| c::filemap_map_pages(vmf, first, own - 1))
+            .then(|| c::filemap_map_pages(vmf, first, own.saturating_sub(1)))
             .unwrap_or(0)
         {
-            0 if own < last => c::filemap_map_pages(vmf, own + 1, last),
+            0 if own < last => c::filemap_map_pages(vmf, own.saturating_add(1), last),
             result => result,
         }
     }

@@ -130,7 +130,7 @@ unsafe extern "C" fn seek(file: *mut c::file, offset: i64, whence: c_int) -> i64
 unsafe extern "C" fn fallocate(file: *mut c::file, mode: c_int, start: i64, bytes: i64) -> isize {
     const PUNCH: u32 = c::FALLOC_FL_PUNCH_HOLE | c::FALLOC_FL_KEEP_SIZE;
     // SAFETY: The kernel holds the file.
-    let (open, end) = (unsafe { opened(file) }, (start + bytes) as u64);
+    let (open, end) = (unsafe { opened(file) }, start.saturating_add(bytes) as u64);
     status(|| match mode as u32 {
         PUNCH => open.punch(start as u64, end),
         0 | c::FALLOC_FL_KEEP_SIZE => open.allocate(start as u64, end, mode == 0),

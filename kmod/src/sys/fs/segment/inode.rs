@@ -119,7 +119,9 @@ pub(in crate::sys) unsafe extern "C" fn getattr(
     unsafe {
         let inode = (*(*path).dentry).d_inode;
         c::generic_fillattr(&raw mut c::nop_mnt_idmap, wanted, inode, stat);
-        (*stat).blocks = ((*stat).size as u64).next_multiple_of(PAGE64) / 512;
+        (*stat).blocks = ((*stat).size as u64)
+            .div_ceil(PAGE64)
+            .saturating_mul(PAGE64 / 512);
     }
     0
 }

@@ -225,7 +225,7 @@ unsafe extern "C" fn statfs(dentry: *mut c::dentry, to: *mut bindings::kstatfs) 
 /// # Safety
 /// The kernel calls it for a file that it is printing.
 unsafe extern "C" fn show_options(to: *mut c::seq_file, _: *mut c::dentry) -> c_int {
-    let kib = limit_pages() * PAGE64 / 1024;
+    let kib = limit_pages().saturating_mul(PAGE64 / 1024);
     let format = c",size=%lluk,copies=%u".as_char_ptr();
     // SAFETY: The arguments suit the format.
     unsafe { c::seq_printf(to, format, kib, new_copies()) };

@@ -189,7 +189,7 @@ pub fn detach_part(address: u64, attached: &mut Option<Held>) -> Result {
     let memory = vma::lock_current().ok_or(EINTR)?;
     let part = memory.areas(address).find(is_part).ok_or(EINVAL)?;
     *attached = attached.take().or_else(|| part.with_file(Held::clone));
-    let (start, bytes) = (part.start(), part.end() - part.start());
+    let (start, bytes) = (part.start(), (part.start()..part.end()).length());
     drop(memory);
     // SAFETY: The caller has memory, which it has not locked.
     kernel::error::to_result(unsafe { c::vm_munmap(start as usize, bytes as usize) })

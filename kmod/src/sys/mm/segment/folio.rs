@@ -16,6 +16,7 @@ use crate::dsm::wire::{MAX_BYTES, PAGE_BYTES};
 use crate::sys::c;
 use crate::sys::mm::charge::Payer;
 use crate::sys::mm::PAGE64;
+use crate::sys::numbers::slot;
 use crate::sys::prelude::*;
 use crate::sys::sync::work;
 use core::ptr::NonNull;
@@ -36,7 +37,7 @@ extern "C" fn free_folio(_: *mut c::folio) {
 /// Has all CPUs give up the references with which they move pages between the kernel's lists: at once, or within 100 ms.
 fn drain_cpus(at_once: bool) {
     static ARE_DUE: [AtomicBool; 2] = [const { AtomicBool::new(false) }; 2];
-    let is_due = &ARE_DUE[usize::from(at_once)];
+    let is_due = slot(&ARE_DUE, at_once.into());
     let drain = move || {
         if !at_once {
             work::sleep(100);
@@ -120,8 +121,8 @@ impl Node {
 
     /// How many of the pages from `first` to `last` have memory.
     pub fn count_pages(&self, first: u64, last: u64) -> u64 {
-        let next = |index: u64| Some(self.next_page(index * PAGE64)? / PAGE64);
-        let pages = core::iter::successors(next(first), |index| next(index + 1));
+        let next = |index: u64| Some(self.next_page(index.checked_mul(PAGE64)?)? / PAGE64);
+        let pages = core::iter::successors(next(first), |index| next(index.checked_add(1)?));
         let pages = pages.take_while(|index| *index <= last);
         pages.inspect(|_| work::cond_resched()).count() as u64
     }
@@ -143,7 +144,7 @@ impl Node {
     /// Frees the pages from `first` up to `end`, and private copies behind a new end. Waits for page faults that are under way.
     pub fn cut(&self, first: u64, end: u64) {
         const MOST: u64 = MAX_BYTES / PAGE_BYTES as u64;
-        let [from, to] = [first, end].map(|page| page.min(MOST) as i64 * PAGE_BYTES as i64);
+        let [from, to] = [first, end].map(|page| page.min(MOST).saturating_mul(PAGE64) as i64);
         if from >= to {
             return;
         }
@@ -153,7 +154,7 @@ impl Node {
                 self.unreserve(first);
                 c::unmap_mapping_range(self.mapping(), from, 0, 1);
             }
-            c::truncate_inode_pages_range(self.mapping(), from, (to - 1) as u64);
+            c::truncate_inode_pages_range(self.mapping(), from, to.saturating_sub(1) as u64);
         }
     }
 }
@@ -171,7 +172,11 @@ impl Payer {
         const MAY_FAIL: c::gfp_t = c::__GFP_RETRY_MAYFAIL | c::__GFP_NOWARN;
         // SAFETY: The cgroup is referenced.
         let is_tight = !unsafe {
-            c::ssi_segment_payer_has(self.0, pages.len() as u64 + u64::from(spare), false)
+            c::ssi_segment_payer_has(
+                self.0,
+                u64::from(spare).saturating_add(pages.len() as u64),
+                false,
+            )
         };
         let attempt = || {
             // Only an attempt shows how much of what the cgroup has can be reclaimed.
@@ -218,9 +223,10 @@ impl<'a> Folio<'a> {
         let offset = offset.min(PAGE_BYTES);
         // SAFETY: These bytes lie in the folio, and no Rust reference points into it.
         unsafe {
-            self.address()
-                .add(offset)
-                .copy_to_nonoverlapping(to.as_mut_ptr(), to.len().min(PAGE_BYTES - offset))
+            self.address().add(offset).copy_to_nonoverlapping(
+                to.as_mut_ptr(),
+                to.len().min(PAGE_BYTES.saturating_sub(offset)),
+            )
         }
     }
 
@@ -231,7 +237,7 @@ impl<'a> Folio<'a> {
         // SAFETY: These bytes lie in the folio, and no Rust reference points into it.
         unsafe {
             to.copy_from_nonoverlapping(data.as_ptr(), n);
-            to.add(n).write_bytes(0, room - n);
+            to.add(n).write_bytes(0, room.saturating_sub(n));
         }
     }
 

@@ -45,7 +45,8 @@ impl Node {
     /// Number of its pages that have memory on this node, or for which room is reserved.
     pub fn room(&self) -> u64 {
         // SAFETY: The mapping lives as long as the inode.
-        self.reserved() + unsafe { (&raw const (*self.mapping()).nrpages).read_volatile() } as u64
+        let present = unsafe { (&raw const (*self.mapping()).nrpages).read_volatile() };
+        self.reserved().saturating_add(present as u64)
     }
 
     /// Number of further pages for which room is reserved.
