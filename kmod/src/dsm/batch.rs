@@ -49,7 +49,7 @@ impl Default for Batch {
 impl Batch {
     /// Its pages.
     pub fn pages(&self) -> &[u64] {
-        &self.pages[..self.length]
+        self.pages.get(..self.length).unwrap_or_default()
     }
 
     /// How far it is.
@@ -72,7 +72,7 @@ impl Batch {
             .get_mut(self.length)
             .filter(|_| self.stage != Stage::Sent);
         let is_added = place.map(|place| *place = page).is_some();
-        self.length += usize::from(is_added);
+        self.length = self.length.saturating_add(is_added.into());
         is_added
     }
 
@@ -109,8 +109,8 @@ impl Batch {
     pub fn remove(&mut self, is_done: impl Fn(u64) -> bool) {
         let before = self.length;
         for place in (0..before).rev() {
-            if is_done(self.pages[place]) {
-                self.length -= 1;
+            if self.pages.get(place).is_some_and(|page| is_done(*page)) {
+                self.length = self.length.saturating_sub(1);
                 self.pages.swap(place, self.length);
             }
         }

@@ -50,8 +50,8 @@ impl FutexOrder {
 
     /// Notes that it was carried out for so many threads.
     pub fn count_off(&mut self, threads: u32) {
-        let woken = threads.min(self.wakes.get());
-        self.wakes -= woken;
-        self.requeues -= (threads - woken).min(self.requeues.get());
+        let requeued = threads.saturating_sub(self.wakes.get());
+        self.wakes = self.wakes.get().saturating_sub(threads).into();
+        self.requeues = self.requeues.get().saturating_sub(requeued).into();
     }
 }

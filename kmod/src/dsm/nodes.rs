@@ -47,7 +47,7 @@ impl Nodes {
 
     /// The set without this node.
     pub fn without(self, node: NodeId) -> Self {
-        self - Self::of(node)
+        self.sub(Self::of(node))
     }
 
     /// The node with the lowest number.

@@ -2,6 +2,8 @@
 
 //! Notices an instruction that needs two pages at once. Two nodes would take these from each other in turn.
 
+use crate::proto::prefetch::to_front;
+
 /// Number of threads that are followed.
 const THREADS: usize = 8;
 
@@ -34,7 +36,7 @@ impl Straddles {
     /// An instruction gets a page. Returns the one that was kept for its thread.
     pub fn get(&mut self, by: Instruction, page: u64) -> Option<u64> {
         let place = self.0.iter().position(|got| got.by.0 == by.0);
-        self.0[..=place.unwrap_or(THREADS - 1)].rotate_right(1);
+        to_front(&mut self.0, place);
         let old = core::mem::replace(
             &mut self.0[0],
             Got {

@@ -3,6 +3,7 @@
 //! Notices programs that go through a segment in order, and says which pages to ask for before they need them.
 
 use super::page::Access;
+use crate::proto::prefetch::to_front;
 use core::ops::Range;
 
 /// Number of pages touched in order from which on a node reads ahead. Fewer may be one structure with busy neighbours.
@@ -39,7 +40,10 @@ impl Stream {
     fn due(&self, access: Access) -> Option<Range<u64>> {
         let ahead = self.length.saturating_mul(2).min(MAX_AHEAD);
         let next = self.last.saturating_add(1);
-        let first = next.max(self.asked[usize::from(access == Access::Modified)]);
+        let first = next.max(match access {
+            Access::Modified => self.asked[1],
+            _ => self.asked[0],
+        });
         let end = next.saturating_add(ahead);
         (self.length >= SEQUENCE && end.saturating_sub(first) >= ahead / 2).then_some(first..end)
     }
@@ -49,7 +53,7 @@ impl Streams {
     /// Notes a page fault. Returns whether [`Streams::take_due`] has pages.
     pub fn touch(&mut self, page: u64, access: Access) -> bool {
         let found = self.0.iter().position(|s| s.leads_to(page, access));
-        self.0[..=found.unwrap_or(STREAMS - 1)].rotate_right(1);
+        to_front(&mut self.0, found);
         let stream = &mut self.0[0];
         match found {
             Some(_) => stream.length = stream.length.saturating_add(page.wrapping_sub(stream.last)),
@@ -63,7 +67,10 @@ impl Streams {
     pub fn take_due(&mut self, page: u64, access: Access) -> Option<Range<u64>> {
         let stream = self.0.iter_mut().find(|s| s.last == page)?;
         let due = stream.due(access)?;
-        stream.asked[usize::from(access == Access::Modified)] = due.end;
+        match access {
+            Access::Modified => stream.asked[1] = due.end,
+            _ => stream.asked[0] = due.end,
+        }
         Some(due)
     }
 }

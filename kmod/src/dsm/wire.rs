@@ -14,6 +14,7 @@ use zerocopy::little_endian::{I32, I64, U16, U32, U64};
 
 /// Size of a page.
 pub const PAGE_BYTES: usize = 4096;
+const PAGE64: u64 = PAGE_BYTES as u64;
 /// The ID of the top directory, which is no segment.
 pub const ROOT: u64 = 1;
 /// The directory of the names that keep segments with aliases. No path leads to it, and each name is the ID of its segment.
@@ -357,7 +358,7 @@ impl Attributes {
 
     /// Number of pages that lie below the end.
     pub fn pages(&self) -> u64 {
-        self.size.get().div_ceil(PAGE_BYTES as u64)
+        self.size.get().div_ceil(PAGE64)
     }
 
     /// Whether this is a directory, which is a segment without pages.
@@ -390,10 +391,7 @@ impl Attributes {
         self.ctime_ns = c.now_ns;
         self.serial.set(self.serial.get().saturating_add(1));
         match c.has(Change::PUNCH) {
-            true => (
-                c.start.get().div_ceil(PAGE_BYTES as u64),
-                end / PAGE_BYTES as u64,
-            ),
+            true => (c.start.get().div_ceil(PAGE64), end / PAGE64),
             false if self.pages() < old_pages => (self.pages(), u64::MAX),
             false => (0, 0),
         }
@@ -429,7 +427,10 @@ impl Description {
 
     /// Number of copies of each page.
     pub fn copies(&self) -> u16 {
-        1 + u16::from(self.has_two_copies.get() != 0)
+        match self.has_two_copies.get() {
+            0 => 1,
+            _ => 2,
+        }
     }
 
     /// The members.

@@ -181,11 +181,11 @@ pub fn order(
 /// Sorts by PID. Members are nearly always in this order already, because PIDs rise.
 fn sort(nodes: &mut [Node]) {
     for k in 1..nodes.len() {
-        let pid = |nodes: &[Node], k: usize| nodes.get(k).map_or(0, |n| n.member.pid);
-        let mut at = k;
-        while at > 0 && pid(nodes, at - 1) > pid(nodes, at) {
-            nodes.swap(at - 1, at);
-            at -= 1;
+        if let Some([sorted @ .., new]) = nodes.get(..=k) {
+            let place = sorted.partition_point(|n| n.member.pid <= new.member.pid);
+            if let Some(moved) = nodes.get_mut(place..=k) {
+                moved.rotate_right(1);
+            }
         }
     }
 }
@@ -212,11 +212,17 @@ impl Family<'_> {
 
     /// Counts a step of the search.
     fn count(&mut self) -> Search {
-        self.tries += 1;
+        self.tries = self.tries.saturating_add(1);
         if self.tries > MAX_TRIES {
             return Err(NoOrder);
         }
         Ok(())
+    }
+
+    /// Counts a step that looks at all members.
+    fn count_all(&mut self) -> Search {
+        self.tries = self.tries.saturating_add(self.nodes.len() as u32);
+        self.count()
     }
 
     /// The parent of a member, `None` for the root.
@@ -230,11 +236,11 @@ impl Family<'_> {
     fn begin(&mut self, present: &dyn Fn(u32) -> Option<Present>) -> Search {
         for k in 0..self.nodes.len() {
             let pid = self.node(k)?.member.pid;
-            let mut depth = 0;
+            let mut depth = 0u32;
             let mut at = pid;
             while let Some(up) = self.parent(at)? {
                 self.count()?;
-                depth += 1;
+                depth = depth.saturating_add(1);
                 at = up;
             }
             let root = self.root;
@@ -269,7 +275,7 @@ impl Family<'_> {
             parent,
             leads: false,
         };
-        self.used += 1;
+        self.used = self.used.saturating_add(1);
         Ok(())
     }
 

@@ -79,7 +79,7 @@ pub fn watched_devices(text: &[u8]) -> impl Iterator<Item = Option<u32>> + '_ {
 /// The text after the first `name`.
 fn after<'a>(text: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let at = text.windows(name.len()).position(|w| w == name)?;
-    text.get(at + name.len()..)
+    text.get(at..)?.strip_prefix(name)
 }
 
 /// The first number in a text that may begin with blanks, and the text after it.

@@ -98,7 +98,7 @@ pub fn first_message(messages: &[u8]) -> Result<(&[u8], &[u8]), Error> {
     if bytes > MAX_MESSAGE_BYTES as u64 {
         return Err(Error::Length);
     }
-    rest.split_at_checked(size_of::<i64>() + bytes as usize)
+    rest.split_at_checked(size_of::<i64>().saturating_add(bytes as usize))
         .ok_or(Error::Length)
 }
 
@@ -107,15 +107,16 @@ pub fn first_message(messages: &[u8]) -> Result<(&[u8], &[u8]), Error> {
 /// # Errors
 /// Those of [`first_message`].
 pub fn first_part(messages: &[u8]) -> Result<(&[u8], &[u8]), Error> {
+    let before = |rest: &[u8]| messages.len().saturating_sub(rest.len());
     let mut rest = messages;
     while !rest.is_empty() {
         let (_, after) = first_message(rest)?;
-        if messages.len() - after.len() > PART_BYTES {
+        if before(after) > PART_BYTES {
             break;
         }
         rest = after;
     }
-    Ok(messages.split_at(messages.len() - rest.len()))
+    messages.split_at_checked(before(rest)).ok_or(Error::Length)
 }
 
 /// The limit of a queue that takes these messages. It applies to their bytes and to their number.
@@ -123,10 +124,11 @@ pub fn first_part(messages: &[u8]) -> Result<(&[u8], &[u8]), Error> {
 /// # Errors
 /// Those of [`first_message`].
 pub fn room_for(mut messages: &[u8]) -> Result<u64, Error> {
-    let mut room = 0;
+    let mut room = 0u64;
     while !messages.is_empty() {
         let (message, rest) = first_message(messages)?;
-        room += (message.len() - size_of::<i64>()).max(1) as u64;
+        let (_, data) = fixed::<i64>(message)?;
+        room = room.saturating_add(data.len().max(1) as u64);
         messages = rest;
     }
     Ok(room)

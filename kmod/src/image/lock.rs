@@ -79,7 +79,11 @@ impl FileLock {
 
     /// What both nodes have of a divided lock until the commit.
     pub fn shared(&self) -> LockPart {
-        (Self::READ, self.start, self.start.max(self.end - 1))
+        (
+            Self::READ,
+            self.start,
+            self.start.max(self.end.saturating_sub(1)),
+        )
     }
 
     /// A lock of this kind on its last byte.
@@ -89,7 +93,8 @@ impl FileLock {
 
     /// The same for the byte before.
     pub fn last_but_one(&self, kind: u32) -> LockPart {
-        (kind, self.end - 1, self.end - 1)
+        let byte = self.end.saturating_sub(1);
+        (kind, byte, byte)
     }
 }
 const _: () = assert!(size_of::<FileLock>() == 32);

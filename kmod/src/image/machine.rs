@@ -157,7 +157,7 @@ impl Machine {
             let value = cpuid(r.leaf, r.subleaf).get(r.at).copied().unwrap_or(0);
             if r.leaf == AVX10 {
                 // One bit for each version that the processor has.
-                return (2 << (value & 0xff).min(30)) - 1;
+                return !(!1 << (value & 0xff).min(30));
             }
             value
         };
@@ -266,7 +266,7 @@ impl Machine {
     pub fn signal_stack_bytes(&self) -> u64 {
         /// Size of everything else in a signal frame, with the bytes that are skipped for alignment.
         const REST_BYTES: u64 = 536;
-        u64::from(self.frame_bytes.get()) + REST_BYTES
+        REST_BYTES.saturating_add(self.frame_bytes.get().into())
     }
 }
 

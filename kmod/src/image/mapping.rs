@@ -110,11 +110,16 @@ impl Mapping {
     /// The value of [`Mapping::special`] for the vdso; its data areas have 2.
     pub const VDSO: u32 = 1;
 
+    /// Its size, which is above 0 if it is [sound](Self::is_sound).
+    pub fn bytes(&self) -> u64 {
+        self.end.saturating_sub(self.start)
+    }
+
     /// How many of its bytes count against the limit of locked memory.
     pub fn locked_bytes(&self) -> u64 {
         match self.flags & Self::LOCKED {
             0 => 0,
-            _ => self.end.saturating_sub(self.start),
+            _ => self.bytes(),
         }
     }
 
@@ -129,6 +134,6 @@ impl Mapping {
             && self.end <= task_size
             && (self.start | self.end | self.offset) & 0xfff == 0
             && Way::from_u32(self.way).is_some()
-            && self.offset.checked_add(self.end - self.start).is_some()
+            && self.offset.checked_add(self.bytes()).is_some()
     }
 }

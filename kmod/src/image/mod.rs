@@ -233,15 +233,16 @@ const _: () = assert!(size_of::<SigInfo>() == 56);
 /// part. Of a page of zeros, nothing is left at `addr`.
 pub fn without_zeros(addr: u64, page: &[u8]) -> (u64, &[u8]) {
     const WORD: usize = 8;
-    let has_data = |word: &[u8]| word.iter().any(|b| *b != 0);
-    let start = WORD * page.chunks(WORD).take_while(|w| !has_data(w)).count();
+    let is_zero = |word: &&[u8]| word.iter().all(|b| *b == 0);
+    let start = WORD.saturating_mul(page.chunks(WORD).take_while(is_zero).count());
     let rest = page.get(start..).unwrap_or_default();
     if rest.is_empty() {
         return (addr, rest);
     }
-    let end = WORD * rest.rchunks(WORD).take_while(|w| !has_data(w)).count();
+    let end = WORD.saturating_mul(rest.rchunks(WORD).take_while(is_zero).count());
     let len = rest.len().saturating_sub(end);
-    (addr + start as u64, rest.get(..len).unwrap_or_default())
+    let data = rest.get(..len).unwrap_or_default();
+    (addr.saturating_add(start as u64), data)
 }
 
 /// Returns the signals of `waiting` that arrived after `known` was read. Both lists are from one queue, the oldest
@@ -260,7 +261,7 @@ pub fn came_later<'a>(
         let n = usize::try_from(s.signo).ok().and_then(|i| left.get_mut(i));
         match n {
             Some(n) if *n > 0 => {
-                *n -= 1;
+                *n = n.saturating_sub(1);
                 false
             }
             _ => true,
@@ -426,7 +427,7 @@ pub enum Error {
 
 /// Size of a record whose body has `len` bytes: head, body and padding.
 pub const fn record_bytes(len: usize) -> usize {
-    size_of::<Head>() + ((len + 7) & !7)
+    size_of::<Head>().saturating_add(len.saturating_add(7) & !7)
 }
 
 /// An iterator over the records of an image.
@@ -458,7 +459,7 @@ impl<'a> Records<'a> {
                 return Err(Error::Length);
             }
             let body = rest.get(..len).ok_or(Error::Length)?;
-            self.rest = rest.get((len + 7) & !7..).ok_or(Error::Length)?;
+            self.rest = rest.get(len.next_multiple_of(8)..).ok_or(Error::Length)?;
             match Kind::from_u32(h.kind & !OPTIONAL) {
                 Some(kind) => return Ok(Some((kind, body))),
                 None if h.kind & OPTIONAL != 0 => {}

@@ -123,13 +123,13 @@ impl ThreadState {
     /// Converts the deadline of the interrupted system call to clocks that are ahead by `by`.
     pub fn shift_restart(&mut self, by: Shift) {
         let (when, ns) = match self.restart_kind {
-            1 if self.restart[0] == CLOCK_BOOTTIME => (3, by.boottime_ns),
-            1 | 2 => (3, by.monotonic_ns),
-            3 | Self::TIMED_WAIT => (4, by.monotonic_ns),
+            1 if self.restart[0] == CLOCK_BOOTTIME => (&mut self.restart[3], by.boottime_ns),
+            1 | 2 => (&mut self.restart[3], by.monotonic_ns),
+            3 | Self::TIMED_WAIT => (&mut self.restart[4], by.monotonic_ns),
             _ => return,
         };
-        if self.restart[when] < WALL_CLOCK_NS {
-            self.restart[when] = self.restart[when].saturating_add_signed(ns);
+        if *when < WALL_CLOCK_NS {
+            *when = when.saturating_add_signed(ns);
         }
     }
 }
@@ -169,8 +169,8 @@ pub fn xstate_parts(
     others.map(move |i| {
         let (offset, size) = place(i);
         let start = end;
-        end += size;
-        (offset..offset + size, start..end)
+        end = end.saturating_add(size);
+        (offset..offset.saturating_add(size), start..end)
     })
 }
 

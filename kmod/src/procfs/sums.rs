@@ -50,8 +50,8 @@ pub fn condense<'a>(stat: &[u8], buffer: &'a mut [u8]) -> &'a [u8] {
         }
     }
     let text = t.finish();
-    let end = text.iter().rposition(|&b| b == b'\n').map_or(0, |n| n + 1);
-    text.get(..end).unwrap_or_default()
+    let last = text.iter().rposition(|&b| b == b'\n');
+    last.and_then(|last| text.get(..=last)).unwrap_or_default()
 }
 
 /// Writes the sum of a file over this node (`own`) and the others.
@@ -169,9 +169,9 @@ fn word(line: &[u8], n: usize) -> &[u8] {
 fn number(digits: &[u8]) -> u64 {
     digits
         .iter()
-        .take_while(|b| b.is_ascii_digit())
-        .fold(0, |n: u64, b| {
-            n.saturating_mul(10).saturating_add(u64::from(b - b'0'))
+        .map_while(|&b| char::from(b).to_digit(10))
+        .fold(0, |n: u64, digit| {
+            n.saturating_mul(10).saturating_add(digit.into())
         })
 }
 
@@ -182,7 +182,8 @@ fn hundredths(text: &[u8]) -> u64 {
         number(parts.next().unwrap_or_default()),
         number(parts.next().unwrap_or_default()),
     );
-    whole.min(1 << 48) * 100 + part.min(99)
+    let whole = whole.min(1 << 48).saturating_mul(100);
+    whole.saturating_add(part.min(99))
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ impl<'a> Text<'a> {
         for (to, from) in room.iter_mut().zip(bytes) {
             *to = *from;
         }
-        self.used += n;
+        self.used = self.used.saturating_add(n);
         self.is_cut |= n < bytes.len();
     }
 

@@ -17,7 +17,7 @@ impl Backlog {
     pub fn update(&mut self, pages: usize) -> Option<u64> {
         let is_full = pages > if self.is_full() { LOW } else { HIGH };
         (is_full != self.is_full()).then(|| {
-            self.0 += 1;
+            self.0 = self.0.saturating_add(1);
             self.0
         })
     }

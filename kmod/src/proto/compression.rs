@@ -68,12 +68,14 @@ impl Trials {
             self.stale_bytes = self.stale_bytes.saturating_sub(bytes);
             return;
         }
-        self.bytes += bytes;
-        self.busy_ns += busy_ns;
-        if bytes == 0 || self.bytes < ROUND_BYTES.max(2 * in_flight) || self.busy_ns < ROUND_NS {
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.busy_ns = self.busy_ns.saturating_add(busy_ns);
+        let least = ROUND_BYTES.max(in_flight.saturating_mul(2));
+        if bytes == 0 || self.bytes < least || self.busy_ns < ROUND_NS {
             return;
         }
-        let rate = self.bytes.saturating_mul(1_000_000) / self.busy_ns;
+        let scaled = self.bytes.saturating_mul(1_000_000);
+        let rate = scaled.checked_div(self.busy_ns).unwrap_or(0);
         (self.bytes, self.busy_ns) = (0, 0);
         if self.end_round(rate) {
             self.is_plain = !self.is_plain;
@@ -85,20 +87,20 @@ impl Trials {
     fn end_round(&mut self, rate: u64) -> bool {
         let usual = self.rate.unwrap_or(rate);
         if !self.is_trial {
-            self.rate = Some((usual + rate) / 2);
-            self.rounds += 1;
+            self.rate = Some(usual.midpoint(rate));
+            self.rounds = self.rounds.saturating_add(1);
             self.is_trial = self.rounds >= self.interval;
             return self.is_trial;
         }
         // In a tie, programs have better use for the CPUs.
-        let pays = |compressed: u64, plain: u64| compressed > plain + plain / 16;
+        let pays = |compressed: u64, plain: u64| compressed > plain.saturating_add(plain / 16);
         let has_lost = match self.is_plain {
             true => pays(usual, rate),
             false => !pays(rate, usual),
         };
         // A change may be due to chance, so it is checked soon.
         self.interval = match has_lost {
-            true => (self.interval.max(2) * 4).min(MAX_ROUNDS),
+            true => self.interval.max(2).saturating_mul(4).min(MAX_ROUNDS),
             false => 2,
         };
         (self.is_trial, self.rounds, self.rate) = (false, 0, None);

@@ -41,12 +41,12 @@ impl Demand {
         } else {
             self.waited_ns = self.waited_ns.saturating_add(waited_ns);
         }
-        self.count += 1;
+        self.count = self.count.saturating_add(1);
         if self.count == COMPARED_REQUESTS {
             self.count = 0;
             // It did little else for three quarters of the time.
             let passed_ns = now_ns.saturating_sub(self.since_ns);
-            self.needs_all |= self.waited_ns >= passed_ns / 4 * 3;
+            self.needs_all |= self.waited_ns >= (passed_ns / 4).saturating_mul(3);
         }
     }
 

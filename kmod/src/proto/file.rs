@@ -231,7 +231,7 @@ impl Fd {
 
 /// Bytes of a [`File`] record with a path of `path` bytes.
 pub const fn file_bytes(path: usize) -> usize {
-    size_of::<File>() + ((path + 7) & !7)
+    size_of::<File>().saturating_add(path.saturating_add(7) & !7)
 }
 
 /// The files of an image, after all records were checked.
@@ -259,7 +259,8 @@ impl<'a> Files<'a> {
             f.check(path)?;
             rest = next;
         }
-        let all = body.get(..body.len() - rest.len()).ok_or(Error::Length)?;
+        let used = body.len().saturating_sub(rest.len());
+        let all = body.get(..used).ok_or(Error::Length)?;
         let fds = match <[Fd]>::ref_from_prefix_with_elems(rest, fds) {
             Ok((v, [])) => v,
             _ => return Err(Error::Length),
@@ -274,7 +275,7 @@ impl<'a> Files<'a> {
             {
                 return Err(Error::Value);
             }
-            next = n + 1;
+            next = n.saturating_add(1);
         }
         Ok(Self { files: all, fds })
     }
@@ -283,7 +284,8 @@ impl<'a> Files<'a> {
         let (f, rest) = super::wire::split::<File>(bytes)?;
         let n = usize::from(f.path_bytes.get());
         let path = rest.get(..n).ok_or(Error::Length)?;
-        Ok((f, path, rest.get((n + 7) & !7..).ok_or(Error::Length)?))
+        let next = rest.get(n.next_multiple_of(8)..).ok_or(Error::Length)?;
+        Ok((f, path, next))
     }
 
     /// The files with their paths, in order.

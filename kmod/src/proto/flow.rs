@@ -101,7 +101,7 @@ impl Flow {
         };
         let had = core::mem::replace(&mut own.in_flight, in_flight);
         let arrived = had.saturating_sub(in_flight) as u64;
-        own.delivered += arrived;
+        own.delivered = own.delivered.saturating_add(arrived);
         own.is_up = is_up;
         let reached = own.delivered;
         self.timed.take_if(|t| t.lane == lane && !is_up);
@@ -111,7 +111,7 @@ impl Flow {
         let passed_ns = now_ns.saturating_sub(core::mem::replace(&mut self.changed_ns, now_ns));
         let path = &mut self.path;
         if before > 0 {
-            path.busy_ns += passed_ns;
+            path.busy_ns = path.busy_ns.saturating_add(passed_ns);
             path.trials.delivered(arrived, passed_ns, before as u64);
         } else if passed_ns >= IDLE_NS {
             *path = Path::default();
@@ -125,16 +125,18 @@ impl Flow {
         if arrived == 0 && is_up {
             self.timed.get_or_insert(Timed {
                 lane,
-                end: reached + in_flight as u64,
+                end: reached.saturating_add(in_flight as u64),
                 sent_ns: now_ns,
                 delivered,
             });
         } else if let Some(t) = self.timed.take_if(|t| t.lane == lane && t.end <= reached) {
             let took_ns = now_ns.saturating_sub(t.sent_ns).max(1);
-            let scaled = (delivered - t.delivered).saturating_mul(SECOND_NS);
+            let scaled = delivered
+                .saturating_sub(t.delivered)
+                .saturating_mul(SECOND_NS);
             let rate = scaled.checked_div(took_ns).unwrap_or(0);
             // A low rate may only mean that there was little to send.
-            path.rate = rate.max(path.rate - path.rate / 8);
+            path.rate = rate.max(path.rate.saturating_sub(path.rate / 8));
             path.round_trip_ns = Some(path.round_trip_ns.map_or(took_ns, |ns| ns.min(took_ns)));
         }
     }
@@ -154,10 +156,13 @@ impl Flow {
         let (rate, trip_ns) = self.measured();
         let lanes = self.lanes.iter().filter(|l| l.is_up).count().max(1);
         let (queue_ns, least) = match pace {
-            Pace::Gentle => (GENTLE_QUEUE_NS + trip_ns / 4, GENTLE_BYTES),
-            Pace::Full => (FULL_QUEUE_NS + trip_ns, FULL_BYTES * lanes),
+            Pace::Gentle => (GENTLE_QUEUE_NS.saturating_add(trip_ns / 4), GENTLE_BYTES),
+            Pace::Full => (
+                FULL_QUEUE_NS.saturating_add(trip_ns),
+                FULL_BYTES.saturating_mul(lanes),
+            ),
         };
-        let bytes = rate.saturating_mul(trip_ns + queue_ns) / SECOND_NS;
+        let bytes = rate.saturating_mul(trip_ns.saturating_add(queue_ns)) / SECOND_NS;
         (bytes as usize).clamp(least, MAX_WINDOW_BYTES)
     }
 
@@ -192,7 +197,8 @@ impl Flow {
 
     /// Stands for all frames so far.
     pub fn mark(&self) -> Mark {
-        Mark(self.lanes.map(|l| l.delivered + l.in_flight as u64))
+        let given = |l: Lane| l.delivered.saturating_add(l.in_flight as u64);
+        Mark(self.lanes.map(given))
     }
 
     /// Whether a new frame in the first lane would arrive after these frames.

@@ -44,12 +44,12 @@ impl NodeId {
 
     /// The first PID that this node gives to a new process.
     pub const fn first_pid(self) -> u32 {
-        ((self.0 as u32) << PID_BITS) + ALIASES
+        (self.0 as u32) << PID_BITS | ALIASES
     }
 
     /// The first PID after those that this node gives to new processes; [`GUARD`] PIDs of its range follow.
     pub const fn end_pid(self) -> u32 {
-        ((self.0 as u32 + 1) << PID_BITS) - GUARD
+        (self.0 as u32) << PID_BITS | (ALIASES + OWN_NUMBERS)
     }
 
     /// The node in whose range `pid` lies.
@@ -82,7 +82,7 @@ impl NodeId {
 
     /// Whether this node allocates the PID `pid`.
     pub const fn allocates(self, pid: u32) -> bool {
-        pid >= self.first_pid() && pid < ((self.0 as u32 + 1) << PID_BITS)
+        pid >= self.first_pid() && pid >> PID_BITS == self.0 as u32
     }
 }
 

@@ -100,14 +100,14 @@ pub fn pages(payload: &[u8]) -> Result<(&Pages, PageRuns<'_>), Error> {
     }
     let (data, heads) =
         <[U64]>::ref_from_suffix_with_elems(rest, count).map_err(|_| Error::Length)?;
-    let mut bytes = 0;
+    let mut rest = data;
     for h in heads {
         let (_, kind) = PageKind::split(h.get()).ok_or(Error::Value)?;
         if kind == PageKind::Data {
-            bytes += PAGE_BYTES;
+            rest = rest.get(PAGE_BYTES..).ok_or(Error::Length)?;
         }
     }
-    if bytes != data.len() {
+    if !rest.is_empty() {
         return Err(Error::Length);
     }
     Ok((p, PageRuns { heads, data }))
@@ -118,14 +118,14 @@ impl<'a> Iterator for PageRuns<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let (addr, kind) = PageKind::split(self.heads.first()?.get())?;
-        let head = |k: u64| Some(addr.checked_add(k * PAGE_BYTES as u64)? | kind as u64);
-        let count = (0..)
+        let count = (addr..=u64::MAX)
+            .step_by(PAGE_BYTES)
             .zip(self.heads)
-            .take_while(|(k, h)| head(*k) == Some(h.get()))
+            .take_while(|(at, h)| at | kind as u64 == h.get())
             .count();
         self.heads = self.heads.get(count..)?;
         let bytes = if kind == PageKind::Data {
-            count * PAGE_BYTES
+            count.checked_mul(PAGE_BYTES)?
         } else {
             0
         };

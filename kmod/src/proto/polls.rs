@@ -39,7 +39,7 @@ impl LeftPolls {
 
     /// The caller of a request leaves it.
     pub fn leave(&mut self) {
-        self.unanswered += 1;
+        self.unanswered = self.unanswered.saturating_add(1);
     }
 
     /// A task leaves before it could ask. Returns the question if it can be asked now; then it counts as left.
@@ -54,7 +54,7 @@ impl LeftPolls {
     pub fn answered(&mut self) -> Option<Question> {
         self.unanswered = self.unanswered.saturating_sub(1);
         if self.unanswered == 0 {
-            self.rounds += 1;
+            self.rounds = self.rounds.wrapping_add(1);
         }
         self.ask_next()
     }
@@ -64,7 +64,7 @@ impl LeftPolls {
     pub fn give_up(&mut self, round: u64) -> Option<Question> {
         if !self.is_over(round) {
             self.unanswered = 0;
-            self.rounds += 1;
+            self.rounds = self.rounds.wrapping_add(1);
         }
         self.ask_next()
     }

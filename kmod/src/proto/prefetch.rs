@@ -11,6 +11,7 @@ use core::ops::Range;
 const STREAMS: usize = 16;
 /// A request that has had no answer for so long is made again, ms.
 pub const AGAIN_MS: u32 = 10_000;
+const AGAIN_NS: u64 = AGAIN_MS as u64 * 1_000_000;
 /// The hit rate if all first requests are followed by a hit.
 const ALWAYS: u64 = 256;
 /// How many pages a round trip is worth until both are measured.
@@ -47,7 +48,17 @@ impl Default for Prefetch {
 
 /// Follows a time down at once and up slowly, because the long samples are those that have waited for something else.
 fn follow(estimate: &mut Option<u64>, ns: u64) {
-    *estimate = Some(estimate.map_or(ns, |old| ns.min(old + old / 16 + 1)).max(1));
+    let raised = |old: u64| old.saturating_add(old / 16).saturating_add(1);
+    *estimate = Some(estimate.map_or(ns, |old| ns.min(raised(old))).max(1));
+}
+
+/// Moves an item to the front of a list that has the latest first: the one that was found, or else the oldest.
+pub(crate) fn to_front<T, const N: usize>(all: &mut [T; N], found: Option<usize>) {
+    const { assert!(N > 0) };
+    match found.and_then(|place| all.get_mut(..=place)) {
+        Some(newer) => newer.rotate_right(1),
+        None => all.rotate_right(1),
+    }
 }
 
 impl Prefetch {
@@ -60,7 +71,7 @@ impl Prefetch {
     pub fn handled(&mut self, pages: u64, ns: u64) {
         if let Some(each_ns) = ns.checked_div(pages) {
             // The source and the link take about as long each.
-            follow(&mut self.page_ns, 3 * each_ns);
+            follow(&mut self.page_ns, each_ns.saturating_mul(3));
         }
     }
 
@@ -68,11 +79,11 @@ impl Prefetch {
     pub fn fault(&mut self, absent: Range<u64>, most: u64, now_ns: u64) -> Range<u64> {
         let page = absent.start;
         let is_meant = |s: &Stream| {
-            let is_recent = now_ns.saturating_sub(s.asked_ns) < u64::from(AGAIN_MS) * 1_000_000;
+            let is_recent = now_ns.saturating_sub(s.asked_ns) < AGAIN_NS;
             s.window > 0 && (page == s.asked.end || is_recent && s.asked.contains(&page))
         };
         let found = self.streams.iter().position(is_meant);
-        self.streams[..=found.unwrap_or(STREAMS - 1)].rotate_right(1);
+        to_front(&mut self.streams, found);
         let s = &mut self.streams[0];
         if found.is_none() {
             let measured = self.trip_ns.zip(self.page_ns);
@@ -81,20 +92,20 @@ impl Prefetch {
             });
             *s = Stream {
                 asked: page..page,
-                window: 1 + worth * self.hit_rate / ALWAYS,
+                window: (worth.saturating_mul(self.hit_rate) / ALWAYS).saturating_add(1),
                 ..Stream::default()
             };
-            self.hit_rate -= self.hit_rate.div_ceil(16);
-        } else if s.asked.end - page > s.window / 2 || s.asked.end >= absent.end {
+            self.hit_rate = self.hit_rate.saturating_mul(15) / 16;
+        } else if s.asked.end.saturating_sub(page) > s.window / 2 || s.asked.end >= absent.end {
             return page..page;
         } else {
-            s.window *= 2;
+            s.window = s.window.saturating_mul(2);
             if !core::mem::replace(&mut s.has_hit, true) {
-                self.hit_rate = ALWAYS.min(self.hit_rate + ALWAYS / 16);
+                self.hit_rate = ALWAYS.min(self.hit_rate.saturating_add(ALWAYS / 16));
             }
         }
         s.window = s.window.min(most);
-        let request = s.asked.end..absent.end.min(s.asked.end + s.window);
+        let request = s.asked.end..absent.end.min(s.asked.end.saturating_add(s.window));
         (s.asked, s.asked_ns) = (page..request.end, now_ns);
         request
     }

@@ -376,7 +376,8 @@ impl Call {
     ///
     /// Nobody may set deadline scheduling: modules cannot check whether a machine has room for it.
     pub fn may_schedule(&self, now: &Scheduling, limits: &Limits, wanted: &Scheduling) -> bool {
-        let may_have_nice = |nice: i32| (20 - nice.clamp(-20, 19)) as u64 <= limits[RLIMIT_NICE][0];
+        let may_have_nice =
+            |nice: i32| u64::from(nice.clamp(-20, 19).abs_diff(20)) <= limits[RLIMIT_NICE][0];
         let most = limits[RLIMIT_RTPRIO][0];
         let may_have_policy = match wanted.policy {
             SCHED_OTHER | SCHED_BATCH | SCHED_EXT => {

@@ -47,10 +47,10 @@ unaligned! {
 fn take<'a>(run: &Run, (data, tokens): &mut (&'a [u8], &'a [U64])) -> Option<PageRun<'a>> {
     let (addr, end) = (run.start.get(), run.end.get());
     let kind = PageKind::from_u64(run.kind.get().into())?;
-    if addr >= end || (addr | end) & (PAGE_BYTES as u64 - 1) != 0 {
+    if addr >= end || (addr | end) as usize % PAGE_BYTES != 0 {
         return None;
     }
-    let bytes = usize::try_from(end - addr).ok()?;
+    let bytes = usize::try_from(end.checked_sub(addr)?).ok()?;
     let (own, sharers);
     (own, *data) = data.split_at_checked(if kind == PageKind::Data { bytes } else { 0 })?;
     (sharers, *tokens) = tokens.split_at_checked(run.sharers.get() as usize)?;
@@ -110,7 +110,8 @@ fn parse<'a>(
     let mut left = body;
     for run in all {
         take(run, &mut left).ok_or(Error::Value)?;
-        let is_in_one = run.start.get() / HUGE_BYTES == (run.end.get() - 1) / HUGE_BYTES;
+        let last = run.end.get().saturating_sub(1);
+        let is_in_one = run.start.get() / HUGE_BYTES == last / HUGE_BYTES;
         if end.huge.get() != 0 && !is_in_one {
             return Err(Error::Value);
         }

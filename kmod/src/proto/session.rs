@@ -165,9 +165,10 @@ impl<F: Clone, S: DerefMut<Target = [Option<Entry<F>>]>> Session<F, S> {
     /// The queue that must grow before another frame of this urgency fits, and the capacity that it needs.
     pub fn need(&self, urgency: Urgency) -> Option<(Queue, usize)> {
         let more = |n: usize| (n.saturating_add(1)).saturating_mul(2).max(16);
-        let waiting = self.urgent.len() + self.bulk.len();
-        if self.kept.len() + waiting >= self.kept.capacity() {
-            return Some((Queue::Kept, more(self.kept.len() + waiting)));
+        let waiting = self.urgent.len().saturating_add(self.bulk.len());
+        let all = self.kept.len().saturating_add(waiting);
+        if all >= self.kept.capacity() {
+            return Some((Queue::Kept, more(all)));
         }
         let (queue, ring) = match urgency {
             Urgency::Now => (Queue::Urgent, &self.urgent),
@@ -215,12 +216,12 @@ impl<F: Clone, S: DerefMut<Target = [Option<Entry<F>>]>> Session<F, S> {
         };
         let size = entry.size();
         ring.push(entry).map_err(|_| Full)?;
-        self.bytes += size;
+        self.bytes = self.bytes.saturating_add(size);
         if kind.is_unlimited() {
-            self.unlimited_bytes += size;
+            self.unlimited_bytes = self.unlimited_bytes.saturating_add(size);
         }
         if urgency == Urgency::Bulk {
-            self.bulk_bytes += bytes as usize;
+            self.bulk_bytes = self.bulk_bytes.saturating_add(bytes as usize);
         }
         Ok(())
     }
@@ -280,7 +281,7 @@ impl<F: Clone, S: DerefMut<Target = [Option<Entry<F>>]>> Session<F, S> {
         if let Some(entry) = self.kept.get(self.sent) {
             let header = Header::new(self.version, entry.kind, entry.bytes, entry.seq, self.taken);
             let frame = Some(entry.frame.clone());
-            self.sent += 1;
+            self.sent = self.sent.saturating_add(1);
             self.told();
             return Some(Next { header, frame });
         }
@@ -440,9 +441,8 @@ pub struct Life {
     linked: bool,
     /// The incarnation in the peer's last accepted Hello, 0 if there was none.
     known: u64,
-    /// Incarnations before `known`, 0 for none.
+    /// Incarnations before `known`, the latest first; 0 for none.
     past: [u64; PAST],
-    past_next: usize,
     /// Number of Hellos from incarnations in `past` since the last one from `known`.
     refusals: u8,
     /// How often `known` has declared this node dead, as its Hello says.
@@ -461,7 +461,6 @@ impl Life {
             linked: false,
             known: 0,
             past: [0; PAST],
-            past_next: 0,
             refusals: 0,
             deaths_heard: 0,
             deaths_said: 0,
@@ -503,7 +502,7 @@ impl Life {
         }
         if let Some(p) = self.past.iter_mut().find(|p| **p == incarnation) {
             if self.refusals < REFUSALS {
-                self.refusals += 1;
+                self.refusals = self.refusals.saturating_add(1);
                 return Err(Error::Value);
             }
             *p = 0;
@@ -516,10 +515,8 @@ impl Life {
             && h.known_deaths.get() == self.deaths_said;
         let settled = knows_us || !same || deaths > self.deaths_heard;
         if !same {
-            if let Some(p) = self.past.get_mut(self.past_next) {
-                *p = self.known;
-            }
-            self.past_next = (self.past_next + 1) % PAST;
+            self.past.rotate_right(1);
+            self.past[0] = self.known;
         }
         self.known = incarnation;
         self.deaths_heard = deaths;

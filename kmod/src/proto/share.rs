@@ -45,8 +45,8 @@ impl Places {
         if self.taken >= self.max || *of_group >= self.max_of_group {
             return false;
         }
-        self.taken += 1;
-        *of_group += 1;
+        self.taken = self.taken.saturating_add(1);
+        *of_group = of_group.saturating_add(1);
         true
     }
 
@@ -98,14 +98,13 @@ impl Turns {
     /// A job of a user has ended. If its place goes to a job that waits, returns the group whose first job now begins.
     pub fn end(&mut self, user: u32) -> Option<usize> {
         self.places.free(user);
-        for n in 0..GROUPS {
-            let group = (self.next + n) % GROUPS;
+        for group in (self.next..GROUPS).chain(0..self.next) {
             let waits = self.lines.get(group).is_some_and(|line| *line > 0);
             if waits && self.places.take_for(group) {
                 if let Some(line) = self.lines.get_mut(group) {
-                    *line -= 1;
+                    *line = line.saturating_sub(1);
                 }
-                self.next = (group + 1) % GROUPS;
+                self.next = group.wrapping_add(1) % GROUPS;
                 return Some(group);
             }
         }

@@ -192,10 +192,8 @@ unaligned! {
 impl Lengths {
     /// Length of all strings together.
     pub fn total(&self) -> usize {
-        usize::from(self.cmdline.get())
-            + usize::from(self.exe.get())
-            + usize::from(self.cgroup.get())
-            + usize::from(self.cwd.get())
+        let all = [self.cmdline, self.exe, self.cgroup, self.cwd];
+        all.iter().map(|bytes| usize::from(bytes.get())).sum()
     }
 }
 

@@ -2,7 +2,7 @@
 
 //! The format of the messages about one page.
 
-use super::{MAX_BYTES, PAGE_BYTES};
+use super::{MAX_BYTES, PAGE64, PAGE_BYTES};
 use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Message;
 use crate::formats::unaligned;
@@ -47,7 +47,7 @@ impl Record {
         let (kind, version) = match message {
             Message::Request { node, writes } => {
                 r.node.set(node.get());
-                (1 + u8::from(writes), 0)
+                (if writes { 2 } else { 1 }, 0)
             }
             Message::Copy { version, stamp } => {
                 r.stamp.set(stamp);
@@ -63,13 +63,13 @@ impl Record {
                 r.stamp.set(stamp);
                 r.sharers.set(sharers.bits());
                 r.writers.set(writers.bits());
-                (4 + u8::from(has_data), version)
+                (if has_data { 5 } else { 4 }, version)
             }
             Message::Invalidate { version } => (6, version),
             Message::Invalidated => (7, 0),
             Message::Lost => (8, 0),
             Message::Save { version } => (9, version),
-            Message::Saved { is_kept } => (10 + u8::from(is_kept), 0),
+            Message::Saved { is_kept } => (if is_kept { 11 } else { 10 }, 0),
         };
         r.kind = kind;
         r.version.set(version);
@@ -106,7 +106,7 @@ impl Record {
             _ => return Err(Error::Kind),
         };
         let has_page = r.is_followed_by_page != 0;
-        if page >= MAX_BYTES / PAGE_BYTES as u64 || has_page && !message.has_data() {
+        if page >= MAX_BYTES / PAGE64 || has_page && !message.has_data() {
             return Err(Error::Value);
         }
         let length = if has_page { PAGE_BYTES } else { 0 };

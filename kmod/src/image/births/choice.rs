@@ -65,8 +65,7 @@ impl Family<'_> {
         loop {
             let places = self.nodes.iter().filter(|n| n.place);
             let best = places.max_by_key(|n| n.depth).ok_or(NoOrder)?.member.pid;
-            self.tries += self.nodes.len() as u32;
-            self.count()?;
+            self.count_all()?;
             if self.choose_all(session, session, best).is_ok() {
                 return Ok(best);
             }

@@ -55,8 +55,7 @@ impl Family<'_> {
                     let earlier = matches!(c.birth, Birth::Parent(session) if session != pid);
                     !c.exists && c.member.parent == pid && earlier
                 };
-                self.tries += self.nodes.len() as u32;
-                self.count()?;
+                self.count_all()?;
                 if self.nodes.iter().any(born_before) {
                     continue;
                 }
@@ -154,7 +153,7 @@ impl Family<'_> {
                     })?;
                     if leader.member.group != group {
                         // The leader has left its group, so another process has to keep it.
-                        let keeper = ANY + 1 + self.used as u32;
+                        let keeper = (ANY + 1).checked_add(self.used as u32).ok_or(NoOrder)?;
                         self.fork(group, keeper, SIGCHLD)?;
                         self.add(keeper, group)?;
                     }

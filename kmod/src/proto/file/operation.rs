@@ -6,6 +6,7 @@ use super::{ioctl, MAX_DATA_BYTES, MAX_GRANTED, MAX_SOCKET_BYTES, REQ_END};
 use crate::formats::{numbered, unaligned};
 use crate::proto::id::NodeId;
 use crate::proto::wire::{split, Error};
+use core::ffi::CStr;
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::FromBytes;
 
@@ -125,7 +126,10 @@ pub fn property<'a>(o: &Op, data: &'a [u8]) -> Result<(Property, &'a [u8], &'a [
         Property::Content | Property::Room | Property::Take | Property::Allocated => 0,
         // The others need rights that the home cannot check for the caller.
         _ if !data.starts_with(b"user.") => return Err(Error::Value),
-        _ => data.iter().position(|&b| b == 0).ok_or(Error::Value)? + 1,
+        _ => {
+            let name = CStr::from_bytes_until_nul(data).map_err(|_| Error::Value)?;
+            name.to_bytes_with_nul().len()
+        }
     };
     let (name, value) = data.split_at(name_bytes);
     if name_bytes > MAX_XATTR_NAME_BYTES || value.len().max(o.len.get() as usize) > MAX_DATA_BYTES {

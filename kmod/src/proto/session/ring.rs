@@ -42,12 +42,8 @@ impl<T, S: DerefMut<Target = [Option<T>]>> Ring<T, S> {
 
     /// Index of item `i` in the storage. The sum cannot overflow: `head` and `i` are below the capacity.
     fn place(&self, i: usize) -> usize {
-        let at = self.head + i;
-        if at >= self.slots.len() {
-            at - self.slots.len()
-        } else {
-            at
-        }
+        let at = self.head.saturating_add(i);
+        at.checked_sub(self.slots.len()).unwrap_or(at)
     }
 
     /// Appends an item, or returns it when the queue is full.
@@ -59,7 +55,7 @@ impl<T, S: DerefMut<Target = [Option<T>]>> Ring<T, S> {
         match self.slots.get_mut(at) {
             Some(slot) => {
                 *slot = Some(item);
-                self.len += 1;
+                self.len = self.len.saturating_add(1);
                 Ok(())
             }
             None => Err(item),
@@ -68,12 +64,9 @@ impl<T, S: DerefMut<Target = [Option<T>]>> Ring<T, S> {
 
     /// Removes the first item.
     pub fn pop(&mut self) -> Option<T> {
-        if self.len == 0 {
-            return None;
-        }
+        self.len = self.len.checked_sub(1)?;
         let item = self.slots.get_mut(self.head).and_then(Option::take);
         self.head = self.place(1);
-        self.len -= 1;
         item
     }
 

@@ -4,6 +4,7 @@
 
 use super::Attr;
 use crate::proto::id::NodeId;
+use zerocopy::IntoBytes;
 
 /// Why a message could not be read or written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,17 +44,16 @@ impl<'a> Writer<'a> {
         if value.len() > MAX_VALUE_BYTES {
             return Err(Error::Full);
         }
-        let total = HEADER_BYTES + value.len();
-        let padded = (total + 3) & !3;
-        let room = self
-            .buf
-            .get_mut(self.len..self.len + padded)
-            .ok_or(Error::Full)?;
-        room[..2].copy_from_slice(&(total as u16).to_ne_bytes());
-        room[2..4].copy_from_slice(&(attr as u16).to_ne_bytes());
-        room[4..total].copy_from_slice(value);
-        room[total..].fill(0);
-        self.len += padded;
+        let total = HEADER_BYTES.saturating_add(value.len());
+        let end = self.len.saturating_add(total.next_multiple_of(4));
+        let mut room = self.buf.get_mut(self.len..end).ok_or(Error::Full)?;
+        for part in [[total as u16, attr as u16].as_bytes(), value] {
+            let to;
+            (to, room) = room.split_at_mut_checked(part.len()).ok_or(Error::Full)?;
+            to.copy_from_slice(part);
+        }
+        room.fill(0);
+        self.len = end;
         Ok(())
     }
 
@@ -75,7 +75,7 @@ impl<'a> Writer<'a> {
 
     /// The attributes that were written.
     pub fn finish(self) -> &'a [u8] {
-        &self.buf[..self.len]
+        self.buf.get(..self.len).unwrap_or_default()
     }
 }
 
@@ -103,7 +103,7 @@ impl<'a> Attrs<'a> {
         // The two high bits are netlink's own flags (nested, byte order).
         let kind = u16::from_ne_bytes(b.get(2..4)?.try_into().ok()?) & 0x3fff;
         let value = b.get(HEADER_BYTES..len)?;
-        let rest = b.get((len + 3) & !3..).unwrap_or(&[]);
+        let rest = b.get(len.next_multiple_of(4)..).unwrap_or(&[]);
         Some((kind, value, rest))
     }
 
