@@ -39,7 +39,7 @@ impl<const N: usize> Counts<N> {
         let count = self.counts.get(which).ok_or(EINVAL)?;
         let before = count.fetch_add(n, Relaxed);
         let counted = Counted(count, n);
-        if before + n <= self.max {
+        if before.saturating_add(n) <= self.max {
             Ok(counted)
         } else {
             Err(ENOMEM)

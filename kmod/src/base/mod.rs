@@ -3,6 +3,7 @@
 //! Parts that all subjects use: parameters, counters, events for ssid, and small types.
 
 pub mod bytes;
+pub mod clock;
 pub mod count;
 pub mod events;
 pub mod index;

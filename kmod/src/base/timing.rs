@@ -55,8 +55,8 @@ impl Timing {
     pub fn filled(&self, (fetched, pushed): (u64, u64)) -> bool {
         let is_last = self.filling.fetch_sub(1, Ordering::AcqRel) == 1;
         self.took(|r, us| {
-            r.fetched_bytes += fetched;
-            r.pushed_bytes += pushed;
+            r.fetched_bytes = r.fetched_bytes.get().saturating_add(fetched).into();
+            r.pushed_bytes = r.pushed_bytes.get().saturating_add(pushed).into();
             if is_last {
                 r.filled_us = us;
             }
