@@ -273,7 +273,7 @@ impl Channel {
             .as_ref()
             .filter(|_| may && self.lanes.compresses())?;
         let header = compressor.compress(&next.header, payload)?;
-        let saved = next.header.len.get() - header.len.get();
+        let saved = next.header.len.get().saturating_sub(header.len.get());
         self.lanes.saved.add(u64::from(saved), Relaxed);
         Some(header)
     }
@@ -296,7 +296,7 @@ impl Channel {
                             Pumped::All
                         };
                     }
-                    frames -= 1;
+                    frames = frames.saturating_sub(1);
                     let Some(next) = st.session.pick() else {
                         return Pumped::All;
                     };
@@ -308,7 +308,7 @@ impl Channel {
             let (a, b) = cur.rest(&tx.compressor);
             match socket.send(a, b, wait) {
                 Ok(n) => {
-                    cur.sent += n;
+                    cur.sent = cur.sent.saturating_add(n);
                     if matches!(cur.rest(&tx.compressor), ([], [])) {
                         *current = None;
                         stat::add(Counter::FramesSent, 1);

@@ -36,7 +36,8 @@ impl Compressor {
         output.clear();
         output.reserve(payload.len(), flags).ok()?;
         output.extend_from_slice(wire::bytes(&head), flags).ok()?;
-        lz4.compress(payload, output, payload.len() / 8 * 7).ok()?;
+        let most = (payload.len() / 8).saturating_mul(7);
+        lz4.compress(payload, output, most).ok()?;
         Some(Header {
             len: U32::new(output.len() as u32),
             kind: U16::new(Kind::Compressed as u16),

@@ -34,7 +34,7 @@ pub fn holds() -> bool {
 
 /// Time after which a node that no longer answers has surely ended what it ran for this node, ns.
 pub fn hosts_end_ns() -> u64 {
-    u64::from(HOSTS_END_MS.load(Relaxed)) * 1_000_000
+    u64::from(HOSTS_END_MS.load(Relaxed)).saturating_mul(1_000_000)
 }
 
 /// Begins or renews the lease of ssid with `change`, which gets the time and what ssid has `asked` for.

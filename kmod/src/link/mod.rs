@@ -38,6 +38,7 @@ use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::session::{Greeting, Life};
 use crate::proto::wire::{self, Class, Hello, Kind, MAX_PAYLOAD_BYTES};
 use crate::sys::net::Socket;
+use crate::sys::numbers::slot;
 use crate::sys::prelude::*;
 use crate::sys::sync::slot::Slot;
 use crate::sys::sync::wait::Woken;
@@ -164,7 +165,7 @@ pub fn start(me: NodeId, incarnation: u64, receivers: Receivers) -> Result {
         let known = Life::new(me, id, incarnation);
         let lanes = Arc::pin_init(Lanes::new(), GFP_KERNEL)?;
         let shared = lanes.clone();
-        let channel = move |i: usize| Channel::new(Class::ALL[i], shared.clone());
+        let channel = move |i: usize| Channel::new(*slot(&Class::ALL, i), shared.clone());
         let peer = pin_init!(Peer {
             id,
             receivers,
@@ -447,7 +448,7 @@ pub fn lanes(peer: NodeId) -> Result<Arc<Lanes>> {
 
 impl Peer {
     fn channel(&self, class: Class) -> &Channel {
-        &self.channels[class as usize]
+        slot(&self.channels, class as usize)
     }
 
     /// Ends the session with the peer, and calls [`Receivers::peer_dead`] if there was one. The caller holds

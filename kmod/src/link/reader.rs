@@ -43,7 +43,7 @@ impl<'a> Reader<'a> {
     fn take(&mut self, most: usize) -> &[u8] {
         let rest = self.ahead.get(self.taken..).unwrap_or_default();
         let (first, _) = rest.split_at(most.min(rest.len()));
-        self.taken += first.len();
+        self.taken = self.taken.saturating_add(first.len());
         first
     }
 
@@ -52,13 +52,13 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// Those of [`Socket::receive`].
     pub(super) fn header(&mut self) -> Result<[u8; HEADER_BYTES]> {
-        let left = self.ahead.len() - self.taken;
+        let left = self.ahead.len().saturating_sub(self.taken);
         if left < HEADER_BYTES {
             self.ahead.copy_within(self.taken.., 0);
             self.ahead.truncate(left);
             self.taken = 0;
-            self.socket
-                .receive(&mut self.ahead, HEADER_BYTES - left, AHEAD_BYTES - left)?;
+            let [least, most] = [HEADER_BYTES, AHEAD_BYTES].map(|all| all.saturating_sub(left));
+            self.socket.receive(&mut self.ahead, least, most)?;
         }
         self.take(HEADER_BYTES).try_into().map_err(|_| EPROTO)
     }
@@ -71,7 +71,7 @@ impl<'a> Reader<'a> {
         payload.clear();
         reserve(self.socket, payload, len)?;
         payload.extend_from_slice(self.take(len), GFP_KERNEL)?;
-        let missing = len - payload.len();
+        let missing = len.saturating_sub(payload.len());
         self.socket.receive(payload, missing, missing)
     }
 

@@ -89,9 +89,9 @@ fn transmit(peer: &Peer, chan: &Channel, socket: &Socket, id: u64) {
             _ => {
                 // The link is quiet. The peer's TCP acknowledgement may still be on its way; until then the socket
                 // holds memory.
-                if cgroup_tries > 0 {
+                if let Some(fewer) = cgroup_tries.checked_sub(1) {
                     let left = chan.leave_cgroup(socket);
-                    cgroup_tries = if left { 0 } else { cgroup_tries - 1 };
+                    cgroup_tries = if left { 0 } else { fewer };
                 }
                 if chan.class != Class::Control && peer.lanes.in_flight() == 0 {
                     chan.shrink();
@@ -175,12 +175,12 @@ fn receive_frames(
         }
         let (sent, received) = socket.records();
         let records = sent.max(received);
-        if records >= renew * 2 {
+        if records >= renew.saturating_mul(2) {
             // Nothing may be sent over this socket any more, even if there is no other one.
             return Err(ESTALE);
         }
         if records >= worn_at {
-            worn_at = records + renew.div_ceil(RENEW_AGAIN);
+            worn_at = records.saturating_add(renew.div_ceil(RENEW_AGAIN));
             let _ = events::tell(Cmd::Renew, |w| {
                 w.u32(Attr::Peer, peer.id.get().into())?;
                 w.u32(Attr::Class, chan.class as u32)

@@ -3,6 +3,7 @@
 //! The module's end of a [tape](crate::proto::tape). For a family that comes from a disk, the source is this node itself.
 
 use crate::base::bytes::joined;
+use crate::base::clock::in_ms;
 use crate::linux::{POLLIN, POLLOUT};
 use crate::proto::process::Notice;
 use crate::proto::runs::data_and_tail;
@@ -77,7 +78,7 @@ impl Tape {
     }
 
     fn wait(&self, events: u32) -> Result {
-        let end_ns = task::now_ns() + u64::from(SILENCE_MS - 1000) * 1_000_000;
+        let end_ns = in_ms(SILENCE_MS - 1000);
         self.socket.wait_at_most(events, SILENCE_MS)?;
         (task::now_ns() < end_ns).then_some(()).ok_or(ETIMEDOUT)
     }
@@ -106,12 +107,13 @@ impl Tape {
     fn add(&self, b: &mut Batches, (data, tail): (&[u8], &[u8]), omitted: &[u8]) -> Result {
         let mark = if omitted.is_empty() { 0 } else { OMITS };
         let sizes = Sizes::new(data.len() | mark, tail.len().saturating_add(omitted.len()));
-        if b.pages + data.len() / PAGE > BUFFER_PAGES || b.list.len() >= FULL_LIST_BYTES {
+        let pages = data.len() / PAGE;
+        if b.pages.saturating_add(pages) > BUFFER_PAGES || b.list.len() >= FULL_LIST_BYTES {
             self.flush(b)?;
         }
         let number = b.sent % BUFFERS;
-        b.list
-            .reserve(size_of::<(U32, Sizes, Omitted)>() + tail.len(), GFP_KERNEL)?;
+        let most = size_of::<(U32, Sizes, Omitted)>().saturating_add(tail.len());
+        b.list.reserve(most, GFP_KERNEL)?;
         if b.list.is_empty() {
             if b.sent >= BUFFERS && self.read(&mut KVVec::new())?.0 != Kind::Batch {
                 return Err(EPROTO);
@@ -120,7 +122,7 @@ impl Tape {
                 .extend_from_slice(U32::new(number as u32).as_bytes(), GFP_KERNEL)?;
         }
         b.buffers.get_mut(number).ok_or(EIO)?.write(b.pages, data);
-        b.pages += data.len() / PAGE;
+        b.pages = b.pages.saturating_add(pages);
         for part in [sizes.as_bytes(), tail, omitted] {
             b.list.extend_from_slice(part, GFP_KERNEL)?;
         }
@@ -131,7 +133,7 @@ impl Tape {
         if b.list.is_empty() {
             return Ok(());
         }
-        (b.sent, b.pages) = (b.sent + 1, 0);
+        (b.sent, b.pages) = (b.sent.checked_add(1).ok_or(EOVERFLOW)?, 0);
         self.put(Kind::Batch, &core::mem::take(&mut b.list))
     }
 
