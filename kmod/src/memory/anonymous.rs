@@ -15,7 +15,7 @@ use crate::sys::mm::missing::{ForkProbes, Missing, Provider};
 use crate::sys::mm::vm_flags::VM_GROWSDOWN;
 use crate::sys::mm::vma::{lock_current, MmapGuard, VmArea};
 use crate::sys::mm::weak::WeakMemory;
-use crate::sys::mm::{is_zero, Memory, PAGE, PAGE64};
+use crate::sys::mm::{is_zero, pages_at, Memory, PAGE};
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::fatal_signal_pending;
@@ -178,7 +178,7 @@ fn put_for_fault(space: &Space, area: Missing<'_>, addr: u64, parcel: &Parcel) -
     put(
         space,
         area,
-        if is_whole { kept } else { addr..addr + PAGE64 },
+        if is_whole { kept } else { pages_at(addr, 1)? },
         parcel,
         &mut copies,
     )

@@ -216,7 +216,7 @@ impl Filling {
         let size_pages = inode.size().div_ceil(PAGE64);
         let contents = pin_init!(Contents {
             pager,
-            bytes: size_pages * PAGE64,
+            bytes: size_pages.saturating_mul(PAGE64),
             payer,
             room: Reservation::default(),
             state: AtomicU8::new(State::Arriving as u8),
@@ -291,7 +291,9 @@ impl Filling {
         }
         self.contents.changed.wake();
         self.contents.room.give_back(inode);
-        files[0].delete_name();
+        if let Some(first) = files.first() {
+            first.delete_name();
+        }
     }
 
     /// Gives the files up. From now on, nothing waits.
@@ -343,7 +345,7 @@ impl Place for Filling {
     }
 
     fn give(&self, part: &Range<u64>, load: &mut Load<'_>, _pager: &Pager) -> bool {
-        let has_room = self.contents.payer.has_room_for(part.end - part.start);
+        let has_room = self.contents.payer.has_room_for(part.length());
         let Some(files) = has_room.then(|| self.files.try_read()).flatten() else {
             return false;
         };

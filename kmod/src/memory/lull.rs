@@ -7,6 +7,7 @@ use crate::link;
 use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::session::ACK_BYTES;
 use crate::proto::wire::Class;
+use crate::sys::numbers::slot;
 use crate::sys::task;
 use kernel::sync::atomic::{Atomic, Relaxed};
 
@@ -25,7 +26,7 @@ static IS_FAR: [Atomic<u32>; NODES] = [const { Atomic::new(0) }; NODES];
 const NODES: usize = MAX_NODE as usize + 1;
 
 fn of(all: &[Atomic<u32>; NODES], node: NodeId) -> &Atomic<u32> {
-    &all[usize::from(node.get()) % NODES]
+    slot(all, node.get().into())
 }
 
 /// The present moves to this node get no lull any more.
@@ -102,11 +103,13 @@ impl Patience {
             .any(|(moves, is_far)| moves.load(Relaxed) != 0 && is_far.load(Relaxed) == 0)
         {
             let now_ns = task::now_ns();
-            if self.waited_ns >= GRACE_NS + now_ns.saturating_sub(self.began_ns) / 2 {
+            if self.waited_ns >= GRACE_NS.saturating_add(now_ns.saturating_sub(self.began_ns) / 2) {
                 return;
             }
             task::sleep_ms(LOOK_MS);
-            self.waited_ns += task::now_ns().saturating_sub(now_ns);
+            self.waited_ns = self
+                .waited_ns
+                .saturating_add(task::now_ns().saturating_sub(now_ns));
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::sys::mm::vma::MmapGuard;
 use crate::sys::mm::weak::current_key;
 use crate::sys::mm::PAGE64;
 use crate::sys::nr;
+use crate::sys::numbers::Length;
 use crate::sys::sync::wait::Until;
 use core::ops::Range;
 use kernel::sync::Arc;
@@ -80,7 +81,7 @@ fn need_in(
     }
     for area in memory.missing(range.start, range.end) {
         let start = range.start.max(area.start());
-        let own_bytes = range.end.min(area.end()) - start;
+        let own_bytes = (start..range.end.min(area.end())).length();
         let bytes = match number {
             // The stack of a child can grow to where this range was.
             nr::MADVISE if third as u32 == MADV_DONTFORK && area.has(VM_GROWSDOWN) => own_bytes,
@@ -91,7 +92,7 @@ fn need_in(
             nr::MPROTECT if !area.has(VM_LOCKED) => continue,
             nr::MREMAP => {
                 // The kernel moves such a mapping only alone. And its pages must keep their origins.
-                let is_alone = own_bytes == range.end - range.start;
+                let is_alone = own_bytes == range.length();
                 if !is_alone || fourth & MREMAP_DONTUNMAP != 0 || area.prepare().is_err() {
                     return Some(Need::All(pager.clone()));
                 }

@@ -10,7 +10,7 @@ use super::spans::Room;
 use crate::sys::mm::charge::{with_swapping, Payer};
 use crate::sys::mm::vm_flags::VM_GROWSDOWN;
 use crate::sys::mm::weak::WeakMemory;
-use crate::sys::mm::{Memory, PAGE64};
+use crate::sys::mm::{pages_at, Memory, PAGE64};
 use crate::sys::prelude::*;
 use core::ops::Range;
 use kernel::sync::Arc;
@@ -50,10 +50,10 @@ fn install(space: &Space, memory: &Memory, part: &Range<u64>, parcel: &Parcel) -
     anonymous::install(space, &locked, part, parcel)?;
     while let Some(area) = hooked(&locked, &left, &space.pager).filter(|_| !left.is_empty()) {
         let start = left.start.max(area.start());
-        let count = (left.end.min(area.end()) - start) / PAGE64;
+        let count = (start..left.end.min(area.end())).length() / PAGE64;
         left.start = match locked.populate(start, count as usize)? {
             0 => return Err(EAGAIN),
-            installed => start + installed as u64 * PAGE64,
+            installed => pages_at(start, installed)?.end,
         };
         locked = memory.lock_read();
     }
@@ -74,7 +74,7 @@ impl Place for Private {
             let locked = memory.try_lock_read().filter(|_| !memory.is_unstable())?;
             let is_simple = spaces.next().is_none()
                 && hooked(&locked, part, pager).is_none()
-                && Payer::of(memory).has_room_for(part.end - part.start);
+                && Payer::of(memory).has_room_for(part.length());
             is_simple
                 .then(|| with_swapping(|| anonymous::give(&space, &locked, part, load)))?
                 .ok()

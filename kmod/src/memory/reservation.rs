@@ -37,7 +37,7 @@ impl Reservation {
     pub(super) fn give_back(&self, inode: &Tmpfs) {
         match self.left.swap(0, Relaxed) {
             0 => {}
-            left => inode.blocks().add(-left),
+            left => inode.blocks().add(left.saturating_neg()),
         }
     }
 
@@ -52,15 +52,19 @@ impl Reservation {
             if promised == 0 || page.as_ref().err() != Some(&ENOSPC) {
                 break;
             }
-            let lacking = (blocks.used() + 1).saturating_sub(blocks.limit).max(0);
-            if lacking > promised + TRIES {
+            let lacking = blocks
+                .used()
+                .saturating_add(1)
+                .saturating_sub(blocks.limit)
+                .max(0);
+            if lacking > promised.saturating_add(TRIES) {
                 break;
             }
-            blocks.add(-lacking);
+            blocks.add(lacking.saturating_neg());
             page = inode.page(offset);
             blocks.add(lacking);
         }
-        let one_less = |left| (left > 0).then_some(left - 1);
+        let one_less = |left: i64| left.checked_sub(1).filter(|less| *less >= 0);
         if page.is_ok() && self.left.fetch_update(Relaxed, Relaxed, one_less).is_ok() {
             blocks.add(-1);
         }

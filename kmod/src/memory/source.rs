@@ -35,7 +35,7 @@ use crate::proto::pages::{PageRequest, MAX_ASKED};
 use crate::proto::process::Notice;
 use crate::proto::uapi::{Attr, Cmd};
 use crate::proto::wire::{self, Class, Kind};
-use crate::sys::mm::{PAGE, PAGE64};
+use crate::sys::mm::{pages_at, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::sync::work::{self, Queue};
@@ -205,7 +205,7 @@ impl Source {
         let mut s = self.state.lock();
         let was_full = s.backlog.is_full();
         s.backlog.heard(change);
-        let more = i32::from(s.backlog.is_full()) - i32::from(was_full);
+        let more = i32::from(s.backlog.is_full()).saturating_sub(was_full.into());
         self.kin.paused.fetch_add(more, Relaxed);
     }
 
@@ -215,7 +215,7 @@ impl Source {
             // Does not wait for room, because the pager limits how many pages it requests at a time.
             match self.send_some(
                 addr..end,
-                (end - addr) as usize / PAGE,
+                (addr..end).length() as usize / PAGE,
                 Class::Memory,
                 urgency,
             ) {
@@ -264,7 +264,7 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
         Kind::PageRequest => {
             let (r, _) = wire::split::<PageRequest>(payload).map_err(|_| EINVAL)?;
             let (addr, count) = (r.addr.get(), r.count.get() as usize);
-            if addr & (PAGE as u64 - 1) != 0 || addr >= 1 << 56 || count == 0 || count > MAX_ASKED {
+            if addr % PAGE64 != 0 || addr >= 1 << 56 || count == 0 || count > MAX_ASKED {
                 return Err(EINVAL);
             }
             let Some(s) = sources::get(r.token.get()).filter(|s| s.serves(peer)) else {
@@ -272,10 +272,10 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
                 let v = Notice::new(r.token.get(), 0).failed(ESTALE.to_errno());
                 return link::say(peer, Class::Memory, Kind::PagesEnd, wire::bytes(&v));
             };
-            let waited_ns = u64::from(r.waited_us.get()) * 1000;
+            let waited_ns = u64::from(r.waited_us.get()).saturating_mul(1000);
             s.state.lock().demand.requested(task::now_ns(), waited_ns);
             // The first page is the one that has caused the fault. It is sent alone, if that needs no waiting.
-            let end = addr + count as u64 * PAGE64;
+            let end = pages_at(addr, count)?.end;
             let (addr, first) = match s.answer_now(addr..end) {
                 Ok(next) if next >= end => return Ok(()),
                 Ok(next) => (next, Urgency::Bulk),

@@ -65,22 +65,24 @@ impl Pager {
         };
         let mut all = split.iter_from(0);
         loop {
-            let (mut starts, mut count) = ([0; PER_EVENT], 0);
-            for (block, _) in all.by_ref().filter(|one| is_small(one.1)).take(PER_EVENT) {
-                starts[count] = block.start;
-                count += 1;
+            let (mut starts, mut count) = ([0; PER_EVENT], 0usize);
+            let small = all.by_ref().filter(|one| is_small(one.1));
+            for (start, (block, _)) in starts.iter_mut().zip(small) {
+                (*start, count) = (block.start, count.saturating_add(1));
             }
-            let starts = &starts[..count];
+            let Some(starts @ [_, ..]) = starts.get(..count) else {
+                return;
+            };
             let ask = || {
                 events::tell(Cmd::Collapse, |w| {
                     w.u32(Attr::Pid, self.pid)?;
                     w.bytes(Attr::HugePages, starts.as_bytes())
                 })
             };
-            if count == 0 || ask().is_err() {
+            if ask().is_err() {
                 return;
             }
-            let (mut left, mut looks) = (count, 0);
+            let (mut left, mut looks) = (count, 0u32);
             while left > 0 && looks < LOOKS {
                 task::sleep_ms(LOOK_MS);
                 let now = starts
@@ -88,7 +90,10 @@ impl Pager {
                     .filter_map(|start| split.at(*start))
                     .filter(|one| is_small(one.1))
                     .count();
-                (left, looks) = (left.min(now), if now < left { 0 } else { looks + 1 });
+                (left, looks) = match now < left {
+                    true => (now, 0),
+                    false => (left, looks.saturating_add(1)),
+                };
             }
             // This node has no huge pages to spare.
             if left > count / 2 {

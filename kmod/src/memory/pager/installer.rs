@@ -51,10 +51,10 @@ impl Pager {
     pub(super) fn settle(&self, part: &Range<u64>) {
         let mut i = self.inner.lock();
         if i.kept.remove(part).is_some() {
-            i.kept_bytes -= part.end - part.start;
+            i.kept_bytes = i.kept_bytes.saturating_sub(part.length());
         }
         i.arrived.finish(part);
-        i.unconfirmed_bytes += part.end - part.start;
+        i.unconfirmed_bytes = i.unconfirmed_bytes.saturating_add(part.length());
         if i.unconfirmed_bytes >= CONFIRMED_BYTES && self.filled.is_some() && !i.is_early {
             i.unconfirmed_bytes = 0;
             let v = Notice::new(self.token, self.pid).with_round(i.arrived.finished_to(0));

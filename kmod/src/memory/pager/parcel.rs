@@ -30,7 +30,9 @@ pub struct Load<'a> {
 
 impl<'a> Load<'a> {
     pub(super) fn of(run: &PageRun<'a>) -> Self {
-        let end = run.addr.saturating_add(run.count as u64 * PAGE64);
+        let end = run
+            .addr
+            .saturating_add((run.count as u64).saturating_mul(PAGE64));
         Self {
             range: run.addr..end,
             node: run.node,
@@ -125,7 +127,7 @@ impl Parcel {
 
     /// The same, but only once.
     pub fn take(&self, addr: u64) -> Option<&DataPage> {
-        let (page, bit) = (self.page(addr)?, 1 << self.index(addr));
+        let (page, bit) = (self.page(addr)?, 1u64.checked_shl(self.index(addr) as u32)?);
         (self.taken.fetch_or(bit, Relaxed) & bit == 0).then_some(page)
     }
 

@@ -13,7 +13,7 @@ use crate::proto::runs::{self, HUGE_BYTES};
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::mm::charge::with_swapping;
 use crate::sys::mm::insert::NewPage;
-use crate::sys::mm::{is_zero, PAGE, PAGE64};
+use crate::sys::mm::{is_zero, pages_at, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::task;
@@ -48,7 +48,7 @@ fn assemble(number: u64, part: Load<'_>) -> Result<Option<Load<'_>>> {
         // Compaction needs the same right as swapping.
         a.page = with_swapping(|| NewPage::huge(part.node));
     }
-    a.arrived_bytes += part.range.end - part.range.start;
+    a.arrived_bytes = a.arrived_bytes.saturating_add(part.range.length());
     let is_whole = a.arrived_bytes >= HUGE_BYTES;
     if is_whole {
         assemblies::remove(number);
@@ -57,7 +57,7 @@ fn assemble(number: u64, part: Load<'_>) -> Result<Option<Load<'_>>> {
         return Ok(Some(part));
     };
     let start = part.range.start & !(HUGE_BYTES - 1);
-    page.write(((part.range.start - start) / PAGE64) as usize, part.data);
+    page.write((part.range.start % HUGE_BYTES / PAGE64) as usize, part.data);
     let range = start..start.saturating_add(HUGE_BYTES);
     Ok(is_whole.then(|| Load {
         range,
@@ -89,7 +89,7 @@ impl Pager {
     /// `ENOMEM`.
     pub fn preload(self: &Arc<Self>, addr: u64, data: &[u8]) -> Result {
         let load = Load {
-            range: addr..addr + PAGE64,
+            range: pages_at(addr, 1)?,
             node: None,
             huge: None,
             data,
@@ -117,7 +117,7 @@ impl Pager {
             .chunks_exact(PAGE)
             .position(|data| !is_zero(data))
         {
-            let (addr, room) = (whole.start + index as u64 * PAGE64, Room::new(GFP_KERNEL)?);
+            let (addr, room) = (pages_at(whole.start, index)?.end, Room::new(GFP_KERNEL)?);
             self.inner.lock().split.add(whole, addr, room);
         }
         Ok(())
@@ -125,7 +125,7 @@ impl Pager {
 
     /// Takes the pages that are new. Returns the number of those with data.
     fn accept(self: &Arc<Self>, d: &mut Delivery<'_>) -> Result<u64> {
-        let (mut left, mut news) = (d.load.range.clone(), 0);
+        let (mut left, mut news) = (d.load.range.clone(), 0u64);
         let has_data = d.parcel.is_some() || !d.load.bytes(&left).is_empty();
         self.note_split(&d.load)?;
         while !left.is_empty() {
@@ -143,7 +143,7 @@ impl Pager {
                 i.arrived.finish(&part);
                 continue;
             }
-            i.claims += 1;
+            i.claims = i.claims.saturating_add(1);
             drop(i);
             let put = self.put(&part, d);
             let mut i = self.inner.lock();
@@ -151,11 +151,11 @@ impl Pager {
                 i.arrived.remove(&part);
                 i.short = true;
             }
-            i.claims -= 1;
+            i.claims = i.claims.saturating_sub(1);
             drop(i);
             self.end_round();
             put?;
-            news += (part.end - part.start) / PAGE64;
+            news = news.saturating_add(part.length() / PAGE64);
         }
         Ok(news)
     }
@@ -178,7 +178,7 @@ impl Pager {
         let room = Room::new(GFP_KERNEL)?;
         let mut i = self.inner.lock();
         i.kept.add(part.clone(), parcel, room);
-        i.kept_bytes += part.end - part.start;
+        i.kept_bytes = i.kept_bytes.saturating_add(part.length());
         drop(i);
         self.pace_source();
         self.start_installer();

@@ -3,12 +3,14 @@
 //! The requests of a pager for pages that a thread needs now.
 
 use super::{Found, Pager};
+use crate::base::clock::in_ms;
 use crate::base::params;
 use crate::base::stat::{self, Counter};
 use crate::proto::pages::{PageRequest, MAX_ASKED};
 use crate::proto::prefetch::AGAIN_MS;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::mm::PAGE64;
+use crate::sys::numbers::Length;
 use crate::sys::sync::wait::{Until, Woken};
 use crate::sys::task;
 use core::ops::Range;
@@ -24,12 +26,12 @@ impl Pager {
         if pages.is_empty() {
             return true;
         }
-        let count = pages.end - pages.start;
+        let count = pages.length();
         stat::add(Counter::PagesRequested, count as i64);
         let waited_ns = core::mem::take(&mut self.inner.lock().waited_ns);
         let r = PageRequest {
             token: U64::new(self.token),
-            addr: U64::new(pages.start * PAGE64),
+            addr: U64::new(pages.start.saturating_mul(PAGE64)),
             count: U32::new(count as u32),
             waited_us: U32::new(u32::try_from(waited_ns / 1000).unwrap_or(u32::MAX)),
         };
@@ -75,7 +77,7 @@ impl Pager {
         let woken = self.wait.wait(until, AGAIN_MS, is_known);
         let waited_ns = task::now_ns().saturating_sub(began_ns);
         let mut i = self.inner.lock();
-        i.waited_ns += waited_ns;
+        i.waited_ns = i.waited_ns.saturating_add(waited_ns);
         if woken == Woken::Ready && pages.contains(&page) {
             i.prefetch.answered(waited_ns);
         }
@@ -102,7 +104,7 @@ impl Pager {
                 let step = start
                     ..range
                         .end
-                        .min(start.saturating_add(MAX_ASKED as u64 * PAGE64));
+                        .min(start.saturating_add(const { MAX_ASKED as u64 * PAGE64 }));
                 match i.complete {
                     true => (range.clone(), None),
                     false => (step.clone(), i.arrived.gap(step)),
@@ -113,9 +115,9 @@ impl Pager {
             let (began_ns, mut i) = (task::now_ns(), self.inner.lock());
             let is_asked = i.fetching.0.contains(&pages.start) && began_ns < i.fetching.1;
             let step = match is_asked {
-                true => step.start..step.end.min(i.fetching.0.end * PAGE64),
+                true => step.start..step.end.min(i.fetching.0.end.saturating_mul(PAGE64)),
                 false => {
-                    i.fetching = (pages.clone(), began_ns + u64::from(AGAIN_MS) * 1_000_000);
+                    i.fetching = (pages.clone(), in_ms(AGAIN_MS));
                     step
                 }
             };
@@ -123,7 +125,9 @@ impl Pager {
             let is_done = || is_over() || self.is_settled(&step);
             let goes_on = (is_asked || self.ask(&pages))
                 && self.wait.wait(Until::Signal, AGAIN_MS, is_done) == Woken::Ready;
-            self.inner.lock().waited_ns += task::now_ns().saturating_sub(began_ns);
+            let (waited_ns, mut i) = (task::now_ns().saturating_sub(began_ns), self.inner.lock());
+            i.waited_ns = i.waited_ns.saturating_add(waited_ns);
+            drop(i);
             if !goes_on || is_over() {
                 return false;
             }

@@ -64,12 +64,12 @@ impl Pager {
             return Ok(());
         }
         let order = s.joined;
-        s.joined += 1;
+        s.joined = s.joined.saturating_add(1);
         s.all.insert(room.into_node(order, space));
         if order > s.tidy_at {
             drop(s);
             let living = self.spaces(1).count() as u64;
-            self.spaces.lock().tidy_at = order + living;
+            self.spaces.lock().tidy_at = order.saturating_add(living);
         }
         Ok(())
     }
@@ -82,7 +82,7 @@ impl Pager {
                 let cursor = s.all.cursor_lower_bound(&from)?;
                 (*cursor.current().0, cursor.current().1.clone())
             };
-            from = order + 1;
+            from = order.checked_add(1)?;
             if space.memory.with(|_| ()).is_some() {
                 return Some(space);
             }

@@ -81,7 +81,10 @@ impl Frame {
     ) -> Result<Self> {
         let room = pages.clamp(1, MAX_PAGES);
         // The kernel allocates powers of two, and a vector that grows doubles.
-        let bytes = (room + 1).next_power_of_two() * PAGE;
+        let bytes = room
+            .saturating_add(1)
+            .next_power_of_two()
+            .saturating_mul(PAGE);
         data.reserve(bytes, GFP_KERNEL)?;
         Ok(Self {
             data,
@@ -96,7 +99,7 @@ impl Frame {
     /// For how many more pages it may have room, if the next has so many sharers.
     pub(super) fn room(&self, sharers: usize) -> usize {
         let fits = self.contents.runs.len() < MAX_RUNS
-            && self.contents.sharers.len() + sharers <= MAX_SHARERS;
+            && self.contents.sharers.len().saturating_add(sharers) <= MAX_SHARERS;
         if fits {
             self.room
         } else {
@@ -133,7 +136,10 @@ impl Frame {
             start: range.start.into(),
             end: range.end.into(),
             kind: (kind as u16).into(),
-            node: node.map_or(0, |node| node as u16 + 1).into(),
+            node: node
+                .and_then(|node| (node as u16).checked_add(1))
+                .unwrap_or(0)
+                .into(),
             sharers: (sharers.len() as u32).into(),
         };
         let c = &mut self.contents;

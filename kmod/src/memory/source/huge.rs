@@ -11,7 +11,7 @@ use crate::proto::pages::{PageKind, MAX_PAGES};
 use crate::proto::runs::HUGE_BYTES;
 use crate::proto::wire::Class;
 use crate::sys::mm::entry::Size;
-use crate::sys::mm::{is_zero, DataPage, PAGE, PAGE64};
+use crate::sys::mm::{is_zero, pages_at, DataPage, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::work;
 use core::ops::Range;
@@ -40,7 +40,7 @@ pub(super) fn add_part(
             true => PageKind::Zero,
             false => frame.put(data, is_unchanged).map(|()| PageKind::Data)?,
         };
-        at = frame.add(at..at + PAGE64, kind, Some(page.node()), sharers)?;
+        at = frame.add(pages_at(at, 1)?, kind, Some(page.node()), sharers)?;
     }
     Ok(at)
 }
@@ -63,8 +63,12 @@ impl Source {
     pub(super) fn is_shared_in_parts(&self, addr: u64, page: &DataPage) -> bool {
         let start = addr & !(HUGE_BYTES - 1);
         let is_begun = || {
-            let due = self.state.lock().sent.gap(start..start + HUGE_BYTES);
-            due.is_some_and(|due| due.end - due.start < HUGE_BYTES)
+            let due = self
+                .state
+                .lock()
+                .sent
+                .gap(start..start.saturating_add(HUGE_BYTES));
+            due.is_some_and(|due| due.length() < HUGE_BYTES)
         };
         self.has_kin && (page.is_mapped_in_parts() || is_begun())
     }
@@ -73,7 +77,7 @@ impl Source {
     pub(super) fn is_worth_splitting(&self, asked: &Range<u64>, page: &DataPage) -> bool {
         let follows_another =
             asked.start % HUGE_BYTES == 0 && self.was_sent(asked.start.wrapping_sub(HUGE_BYTES));
-        let is_scan = follows_another || asked.end - asked.start >= SCAN_BYTES;
+        let is_scan = follows_another || asked.length() >= SCAN_BYTES;
         !(is_scan || self.was_sent(asked.start) || self.has_kin && page.may_be_shared())
     }
 
@@ -87,7 +91,8 @@ impl Source {
         page: &DataPage,
     ) -> Result<u64> {
         let start = range.start & !(HUGE_BYTES - 1);
-        let (end, is_answer) = (start + HUGE_BYTES, class == Class::Memory);
+        let end = start.checked_add(HUGE_BYTES).ok_or(EFAULT)?;
+        let is_answer = class == Class::Memory;
         let is_unchanged = self.unchanged(start, &[Some(page.clone())], Size::Huge) != 0;
         let send = |turn: &mut Turn, part: Range<u64>, number, most, sharers: &[U64]| {
             link::retry(|| {

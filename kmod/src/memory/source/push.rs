@@ -56,7 +56,7 @@ impl Source {
     fn begin_round(&self) {
         let _turn = self.kin.turn.lock();
         let mut s = self.state.lock();
-        s.round += 1;
+        s.round = s.round.saturating_add(1);
         s.pushed_huge = None;
         let _sent = (s.round > 1).then(|| core::mem::take(&mut s.sent));
         drop(s);
@@ -65,10 +65,10 @@ impl Source {
     /// Waits until the next frame may be pushed. Returns how many pages it may have, or nothing if the source has ended.
     pub(super) fn await_room(&self) -> Result<Option<usize>> {
         loop {
-            let mut pause_ms = 1;
+            let mut pause_ms = 1u32;
             while self.must_pause() {
                 task::sleep_ms(pause_ms);
-                pause_ms = (pause_ms + 1).min(BUSY_MS);
+                pause_ms = pause_ms.saturating_add(1).min(BUSY_MS);
             }
             let pace = self.state.lock().demand.pace(task::now_ns());
             let room = self.sink.await_room(pace)?;
@@ -97,7 +97,7 @@ impl Source {
             let mut s = self.state.lock();
             // The target may find that it needs all pages once more.
             s.pushing = false;
-            s.ends += 1;
+            s.ends = s.ends.saturating_add(1);
             s.ends
         };
         let ended = self.sink.end(n);

@@ -14,7 +14,7 @@ use crate::proto::pages::{PageKind, MAX_PAGES};
 use crate::proto::runs::HUGE_BYTES;
 use crate::proto::wire::Class;
 use crate::sys::mm::entry::Size;
-use crate::sys::mm::{is_zero, Content, DataPage, PAGE64};
+use crate::sys::mm::{is_zero, pages_at, Content, DataPage, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task;
 use core::ops::Range;
@@ -96,26 +96,25 @@ impl Source {
             let mut first = 0;
             // Its mappings may end elsewhere.
             while let Some(left) = pages.get(first..).filter(|left| !left.is_empty()) {
-                let at = addr + first as u64 * PAGE64;
-                let found = other
-                    .origin()
-                    .resident(at, &mut theirs[..left.len()], false);
+                let at = pages_at(addr, first)?.end;
+                let theirs = theirs.get_mut(..left.len()).ok_or(EINVAL)?;
+                let found = other.origin().resident(at, theirs, false);
                 let found = match (found, size) {
-                    (Ok(Size::Huge), Size::Small(_)) => divide(at, &mut theirs[..left.len()]),
+                    (Ok(Size::Huge), Size::Small(_)) => divide(at, theirs),
                     (Ok(Size::Small(_)), Size::Huge) | (Err(_), _) => break,
                     (Ok(found), _) => found,
                 };
-                for k in (0..left.len()).filter(|k| left[*k].is_some() && left[*k] == theirs[*k]) {
-                    let at = at + k as u64 * PAGE64;
+                let places = (first..MAX_PAGES).zip((at..END).step_by(PAGE));
+                let pairs = left.iter().zip(&*theirs).zip(places);
+                for (_, (k, at)) in pairs.filter(|((a, b), _)| a.is_some() && a == b) {
                     let is_due =
                         other.range_of(at).is_ok_and(|r| !r.file_known) && !other.was_sent(at);
-                    bits |= u32::from(is_due) << (first + k);
+                    bits |= u32::from(is_due) << k;
                 }
-                first += if let Size::Small(count @ 1..) = found {
-                    count
-                } else {
-                    1
-                };
+                first = first.saturating_add(match found {
+                    Size::Small(count @ 1..) => count,
+                    _ => 1,
+                });
             }
             if bits != 0 {
                 all.push((other.token.into(), bits), GFP_KERNEL)?;
@@ -139,20 +138,28 @@ impl Source {
         };
         let count = frame
             .room(0)
-            .min(((range.end.min(r.end) - start) / PAGE64) as usize);
+            .min(((start..range.end.min(r.end)).length() / PAGE64) as usize);
         let mut batch = Batch::default();
-        let mut size = self.origin().resident(start, &mut batch[..count], nowait)?;
+        let batch = batch.get_mut(..count).ok_or(EINVAL)?;
+        let mut size = self.origin().resident(start, batch, nowait)?;
         if size == Size::Huge
-            && batch[0]
-                .as_ref()
+            && batch
+                .first()
+                .and_then(Option::as_ref)
                 .is_some_and(|page| self.is_shared_in_parts(start, page))
         {
-            size = divide(start, &mut batch[..count]);
+            size = divide(start, batch);
         }
         let pages = match size {
-            Size::Huge => return batch[0].take().map(Looked::Huge).ok_or(EIO),
-            Size::Small(0) => &batch[..count],
-            Size::Small(count) => &batch[..count],
+            Size::Huge => {
+                return batch
+                    .first_mut()
+                    .and_then(Option::take)
+                    .map(Looked::Huge)
+                    .ok_or(EIO)
+            }
+            Size::Small(0) => batch,
+            Size::Small(count) => batch.get(..count).ok_or(EIO)?,
         };
         let may_share =
             self.has_kin && !r.file_known && pages.iter().flatten().any(DataPage::may_be_shared);
@@ -162,8 +169,9 @@ impl Source {
         };
         let (mut addr, mut tokens) = (start, KVVec::new());
         let unchanged = self.unchanged(start, pages, size);
-        while let Some(page) = pages.get(((addr - start) / PAGE64) as usize) {
-            let has_it = |bits: u32| bits >> ((addr - start) / PAGE64) & 1 != 0;
+        let index = |addr: u64| ((start..addr).length() / PAGE64) as usize;
+        while let Some(page) = pages.get(index(addr)) {
+            let has_it = |bits: u32| bits >> index(addr) & 1 != 0;
             tokens.clear();
             for (token, _) in sharers.iter().filter(|s| has_it(s.1)) {
                 tokens.push(*token, GFP_KERNEL)?;
@@ -171,21 +179,17 @@ impl Source {
             if frame.room(tokens.len()) == 0 {
                 break;
             }
+            let one = pages_at(addr, 1)?;
             addr = match page {
                 // Relatives fault on the same pages at the same time.
-                Some(_) if may_share && self.was_sent(addr) => addr + PAGE64,
+                Some(_) if may_share && self.was_sent(addr) => one.end,
                 // A hole in the mapping of a file stands for the page of the file.
                 Some(page) if !r.file_known && is_zero(page.bytes()) => {
-                    frame.add(addr..addr + PAGE64, PageKind::Zero, None, &[])?
+                    frame.add(one, PageKind::Zero, None, &[])?
                 }
                 Some(page) => {
                     frame.put(page.bytes(), has_it(unchanged))?;
-                    frame.add(
-                        addr..addr + PAGE64,
-                        PageKind::Data,
-                        Some(page.node()),
-                        &tokens,
-                    )?
+                    frame.add(one, PageKind::Data, Some(page.node()), &tokens)?
                 }
                 None => self.add_other(frame, addr, r, nowait)?,
             };
@@ -217,7 +221,7 @@ impl Source {
                 Ok(Content::Data) => break PageKind::Data,
             }
         };
-        frame.add(addr..addr + PAGE64, kind, None, &[])
+        frame.add(pages_at(addr, 1)?, kind, None, &[])
     }
 
     /// Adds the hole that reaches from the start of its huge block up to `addr`, if there is one. Memory that is first used from the
@@ -260,9 +264,11 @@ impl Source {
         let (kind, payload, contents) = frame.finish(self.token)?;
         buffers.keep(&payload);
         if class == Class::Memory {
-            self.state.lock().fetched_bytes += bytes;
+            let mut s = self.state.lock();
+            s.fetched_bytes = s.fetched_bytes.saturating_add(bytes);
         } else {
-            self.state.lock().pushed_bytes += bytes;
+            let mut s = self.state.lock();
+            s.pushed_bytes = s.pushed_bytes.saturating_add(bytes);
             stat::add(Counter::PagesPushed, (bytes / PAGE64) as i64);
         }
         if let Some(omitted) = omitted {
@@ -329,10 +335,10 @@ impl Source {
         let mut buffers = self.singles.lock();
         let mut frame = self.new_frame(&mut buffers, Class::Memory, 0, 1)?;
         self.add_hole_below(&mut frame, addr)?;
-        let (end, is_final) = match self.look(&mut frame, addr..addr + PAGE64, None)? {
+        let (end, is_final) = match self.look(&mut frame, pages_at(addr, 1)?, None)? {
             Looked::Upto(end) => (end, true),
             Looked::Huge(page) if self.is_worth_splitting(&asked, &page) => (
-                add_part(&mut frame, addr..addr + PAGE64, (&page, false), &[])?,
+                add_part(&mut frame, pages_at(addr, 1)?, (&page, false), &[])?,
                 false,
             ),
             Looked::Huge(_) => return Err(EAGAIN),
