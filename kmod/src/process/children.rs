@@ -148,7 +148,8 @@ impl Process {
         let options = (u64::from(c.arg.get() as u32) & !WNOTHREAD) | WNOHANG | WNOWAIT;
         let (kind, id) = (c.code.get() as u64, c.value.get());
         let mut calls = KVec::new();
-        let arguments = [kind, id, s + INFO_AT, options, s + USAGE_AT];
+        let [info, usage] = [INFO_AT, USAGE_AT].map(|at| deputy.scratch_at(at));
+        let arguments = [kind, id, info, options, usage];
         calls.push(Syscall::new(nr::WAITID, &arguments), GFP_KERNEL)?;
         let mut chain = Chain::default();
         let p = deputy.clone();
@@ -173,9 +174,9 @@ impl Process {
 
 /// What waitid(2) has written to the scratch memory of the caller at `s`.
 fn read_waited(s: u64) -> Result<Waited> {
-    let info = task::read_siginfo(s + INFO_AT)?;
+    let info = task::read_siginfo(s.saturating_add(INFO_AT))?;
     let mut usage = [U64::new(0); 18];
-    user_read(usage.as_mut_bytes(), s + USAGE_AT)?;
+    user_read(usage.as_mut_bytes(), s.saturating_add(USAGE_AT))?;
     Ok(Waited {
         code: I32::new(info.code),
         pid: I32::new(info.pid),

@@ -16,6 +16,7 @@ use crate::proto::process::{Ended, Notice};
 use crate::proto::wire::{self, Kind};
 use crate::puppet::{act_of, puppets, Next, Puppet, Syscall};
 use crate::sys::nr;
+use crate::sys::numbers::slot;
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::leader_of;
 use crate::sys::sync::work;
@@ -40,7 +41,7 @@ const RLIMIT_CORE: u32 = 4;
 static REMNANTS: [AtomicU32; 256] = [const { AtomicU32::new(0) }; 256];
 
 fn remnant_slot(pid: u32) -> &'static AtomicU32 {
-    &REMNANTS[pid as usize % REMNANTS.len()]
+    slot(&REMNANTS, pid as usize)
 }
 
 /// Whether the last task with this PID was a remnant, and has ended. Does not sleep.
@@ -74,7 +75,7 @@ pub fn end_as(leader: &Puppet, status: i32) -> Result {
     })?)?;
     leader.post_call(
         signal_to_itself(leader, signal)?,
-        1u64.wrapping_shl(signal as u32 - 1),
+        1u64.wrapping_shl((signal as u32).wrapping_sub(1)),
     )?;
     Ok(())
 }

@@ -8,6 +8,7 @@ use super::{processes, returned, Role};
 use crate::linux::SIGPIPE;
 use crate::memory::source::forking;
 use crate::proto::uapi::{FATE_OF_DESCENDANT, MAX_VALUE_BYTES};
+use crate::sys::numbers::slot;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -37,7 +38,9 @@ fn now() -> u64 {
 
 /// Notes the end of a process. Needs no memory, whose lack may be the cause.
 pub(super) fn note(pid: u32, status: i32) {
-    add(&RINGS[usize::from(status & 0x7f != 0)], pid, status);
+    let [exited, killed, _] = &RINGS;
+    let ring = if status & 0x7f == 0 { exited } else { killed };
+    add(ring, pid, status);
 }
 
 /// If a signal other than SIGPIPE ends this process: its nearest ancestor that has moved here. Does not sleep.
@@ -64,7 +67,7 @@ pub(super) fn note_unmoved(pid: u32, status: i32) {
 
 fn add(ring: &Ring, pid: u32, status: i32) {
     let entry = now() | (u64::from(pid) << PID_SHIFT) | u64::from(status as u16);
-    ring.entries[ring.next.fetch_add(1, Relaxed) % KEPT].store(entry, Relaxed);
+    slot(&ring.entries, ring.next.fetch_add(1, Relaxed)).store(entry, Relaxed);
 }
 
 /// The value of [`Attr::Fates`](crate::proto::uapi::Attr::Fates).
@@ -81,7 +84,7 @@ pub fn all() -> Result<KVVec<[u32; 3]>> {
             .filter(|e| *e != 0)
         {
             let end = entry % (1 << TIME_SHIFT);
-            let age_s = now().wrapping_sub(entry - end) >> TIME_SHIFT;
+            let age_s = now().wrapping_sub(entry & !end) >> TIME_SHIFT;
             all.push(
                 [
                     (end >> PID_SHIFT) as u32,

@@ -107,7 +107,7 @@ impl Process {
                 let bytes = self.area_bytes();
                 leader.post(act_of(move |p: &Arc<Puppet>| {
                     let base = p.base();
-                    Caller::new()?.unmap_all(base, base + bytes)?;
+                    Caller::new()?.unmap_all(base, base.checked_add(bytes).ok_or(EFAULT)?)?;
                     Ok(Next::Breathe)
                 })?)?;
             }

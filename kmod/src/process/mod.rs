@@ -216,7 +216,7 @@ impl Process {
     pub fn threads(&self) -> Result<KVec<Arc<Puppet>>> {
         let mut v = KVec::new();
         let n = self.state.lock().threads.len();
-        v.reserve(n + 8, GFP_KERNEL)?;
+        v.reserve(n.saturating_add(8), GFP_KERNEL)?;
         let s = self.state.lock();
         for t in &s.threads {
             v.push(t.clone(), GFP_ATOMIC)?;

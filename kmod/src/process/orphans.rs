@@ -6,6 +6,7 @@
 //! Nothing here sleeps.
 
 use crate::proto::id::NodeId;
+use crate::sys::numbers::slot;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// In each: the group, its number on the host, and the host; or 0.
@@ -16,7 +17,7 @@ const PID_MASK: u32 = (1 << 24) - 1;
 /// The members of `group` that are on `host` are in the group `there`.
 pub(super) fn note(group: u32, host: NodeId, there: u32) {
     let note = u64::from(group) | (u64::from(there) << 24) | (u64::from(host.get()) << 48);
-    NOTES[there as usize % NOTES.len()].store(note, Relaxed);
+    slot(&NOTES, there as usize).store(note, Relaxed);
     IS_USED.store(true, Relaxed);
 }
 

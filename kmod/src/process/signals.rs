@@ -169,7 +169,7 @@ impl Process {
             Ok(Next::Stay)
         })?)?;
         let kill = signal_to_itself(&leader, signo)?;
-        leader.post_call(kill, 1u64.wrapping_shl(signo as u32 - 1))?;
+        leader.post_call(kill, 1u64.wrapping_shl((signo as u32).wrapping_sub(1)))?;
         leader.post(act_of(move |p: &Arc<Puppet>| {
             p.catch_signals();
             Ok(Next::Stay)
@@ -225,7 +225,7 @@ fn born_away(guest: &Process) -> Result<KVVec<TaskRef>> {
     let mut all = KVVec::new();
     let is_member = |pid: u32| leader_of(pid as i32, false) == Some(guest.pid);
     let first = next_process(1).filter(|_| is_member(guest.pid));
-    for t in core::iter::successors(first, |t| next_process(t.tgid() + 1)) {
+    for t in core::iter::successors(first, |t| next_process(t.tgid().checked_add(1)?)) {
         let pid = t.tgid();
         if is_member(pid) && processes::peek(pid.into(), |p| p.home) != Some(guest.home) {
             all.push(t, GFP_KERNEL)?;
@@ -241,7 +241,7 @@ pub fn leads_others(pid: u32, session: bool) -> bool {
 
 /// The processes of this node in a group, or in a session.
 pub fn members(number: u32, session: bool) -> impl Iterator<Item = u32> {
-    let all = core::iter::successors(next_process(1), |t| next_process(t.tgid() + 1));
+    let all = core::iter::successors(next_process(1), |t| next_process(t.tgid().checked_add(1)?));
     all.map(|t| t.tgid())
         .filter(move |pid| leader_of(*pid as i32, session) == Some(number))
 }

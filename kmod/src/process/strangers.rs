@@ -23,7 +23,7 @@ pub struct Strangers(KVVec<u32>);
 /// # Errors
 /// `EINVAL` when they are not in ascending order; `ENOMEM`. The last list still counts then.
 pub fn set(peer: NodeId, uids: KVVec<u32>) -> Result {
-    if !uids.windows(2).all(|pair| pair[0] < pair[1]) {
+    if !uids.is_sorted_by(|a, b| a < b) {
         return Err(EINVAL);
     }
     strangers::replace(peer.get().into(), Arc::new(Strangers(uids), GFP_KERNEL)?)

@@ -84,7 +84,7 @@ pub(super) fn ask(to: NodeId, c: &Call, data: &[u8]) -> Result<(i64, KVec<u8>)> 
             Err(_) => work::sleep(pause_ms),
             answer => return answer,
         }
-        pause_ms = (2 * pause_ms).min(PAUSES_MS.1);
+        pause_ms = pause_ms.saturating_mul(2).min(PAUSES_MS.1);
     }
 }
 
@@ -123,7 +123,7 @@ fn ask_within(limit_ms: u32, to: NodeId, c: &Call, data: &[u8]) -> Result<(i64, 
 pub(super) fn answered(peer: NodeId, payload: &[u8]) -> Result {
     let (a, _) = wire::split::<Answer>(payload)?;
     let kept = payload
-        .get(..size_of::<Answer>() + DATA_BYTES)
+        .get(..const { size_of::<Answer>() + DATA_BYTES })
         .unwrap_or(payload);
     rpc::answer(Kind::Call, a.id.get(), peer, Ok(joined(&[kept])?));
     Ok(())

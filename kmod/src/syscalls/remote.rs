@@ -205,7 +205,7 @@ fn finish_owner(owner: u32, [kind, is_extended, at, _]: [u64; 4]) {
     c.uid.set(remote::caller().uid);
     match ask(to, &c, &[]) {
         Err(e) if e != EPERM => {}
-        _ if is_extended == 0 => syscall::set_result(sign * i64::from(owner)),
+        _ if is_extended == 0 => syscall::set_result(i64::from(owner).saturating_mul(sign)),
         _ => {
             // This kernel has just written there.
             let _ = task::user_write(at.wrapping_add(4), &owner.to_ne_bytes());

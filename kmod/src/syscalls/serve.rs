@@ -7,6 +7,7 @@ use super::ask::{ask, ask_once, DATA_BYTES, DATA_WORDS, TOO_MANY, UNFIT};
 use super::group::{part_of, parts, signal_parts};
 use super::relations;
 use super::route::{is_detached, process_of};
+use crate::base::bytes::joined;
 use crate::base::count::{Counted, Counts};
 use crate::process::homes::home_of;
 use crate::process::signals::{effective, note_sent, pass_stop, SIGSTOP};
@@ -96,9 +97,7 @@ fn answer(peer: NodeId, c: &Call, r: Result<i64>, data: &[u8]) -> Result {
         id: c.id,
         value: I64::new(r.unwrap_or_else(|e| e.to_errno().into())),
     };
-    let mut v = KVec::with_capacity(size_of::<Answer>() + data.len(), GFP_KERNEL)?;
-    v.extend_from_slice(a.as_bytes(), GFP_KERNEL)?;
-    v.extend_from_slice(data, GFP_KERNEL)?;
+    let v: KVec<u8> = joined(&[a.as_bytes(), data])?;
     link::say(peer, Class::Control, Kind::Answer, &v)
 }
 
@@ -188,7 +187,7 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
             e if e == EINVAL => UNFIT,
             e => e,
         }),
-        Op::GetPriority => Ok((20 - t.nice()).into()),
+        Op::GetPriority => Ok(20i32.saturating_sub(t.nice()).into()),
         Op::GetAffinity => Ok(t.affinity(data) as i64),
         Op::GetLimits if !c.may_get_limits(r.uid, r.gid) => Err(EPERM),
         Op::GetLimits => Ok(put(t.limits()?.as_bytes(), data)),
@@ -370,7 +369,7 @@ fn signal_group(peer: NodeId, c: &Call, group: u32) -> Result<i64> {
     let mut r = KBox::new(no_record(), GFP_KERNEL)?;
     let (mut from, mut all) = (1, Err(ESRCH));
     while let Some(t) = next_process(from) {
-        from = t.tgid() + 1;
+        from = t.tgid().saturating_add(1);
         t.record(false, &mut r);
         if r.pgrp != group || processes::get(t.tgid().into()).is_some_and(is_left_out) {
             continue;

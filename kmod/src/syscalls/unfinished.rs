@@ -180,7 +180,7 @@ fn carry_out(me: &Caller, rest: Rest, call: &mut Returning) -> Result<bool> {
             end,
             length_at,
         } => {
-            let done = done + me.transfer(channel, &buffers, done, end)?;
+            let done = done.saturating_add(me.transfer(channel, &buffers, done, end)?);
             match length_at {
                 Some(at) => store(at, done)?,
                 None => call.result = call.result.max(done),
@@ -201,15 +201,16 @@ fn carry_out(me: &Caller, rest: Rest, call: &mut Returning) -> Result<bool> {
                 at.wrapping_add(LENGTH_AT),
                 me.transfer_message(channel, at)?,
             )?;
-            call.result += 1;
+            call.add(1);
             if !channel.is_write && timeout != 0 {
-                let left = timeout_at(timeout)?.saturating_sub(task::now_ns() - since_ns);
+                let left =
+                    timeout_at(timeout)?.saturating_sub(task::now_ns().saturating_sub(since_ns));
                 task::user_write(timeout, [left / NS, left % NS].as_bytes())?;
             }
             Ok(true)
         }
         Rest::Files(from, to, bytes) => {
-            call.result += me.transfer_files(from, to, bytes, call.number != nr::SENDFILE)?;
+            call.add(me.transfer_files(from, to, bytes, call.number != nr::SENDFILE)?);
             Ok(false)
         }
         Rest::Splice(bytes) => {
@@ -220,7 +221,7 @@ fn carry_out(me: &Caller, rest: Rest, call: &mut Returning) -> Result<bool> {
                 Some(_) => splice::call(nr::SPLICE, [from, 0, to, to_at, bytes, flags])? as u64,
                 None => me.transfer_pipe(from as u32, (to as u32, to_at), bytes, flags as u32)?,
             };
-            call.result += done;
+            call.add(done);
             Ok(done != 0)
         }
         Rest::Piped { from, to, end } => fill_pipe(me, from, to, end, call).map(|()| false),
@@ -229,7 +230,7 @@ fn carry_out(me: &Caller, rest: Rest, call: &mut Returning) -> Result<bool> {
             read_typed(from.fd, me.bytes_of(&to)?, call, read).map(|()| false)
         }
         Rest::Random(at, bytes) => {
-            call.result += me.transfer_random(at, bytes)?;
+            call.add(me.transfer_random(at, bytes)?);
             Ok(true)
         }
     }
@@ -246,8 +247,8 @@ fn read_typed(
     let mut goes_on = terminal.waits_after(call.result);
     while goes_on && call.result < room {
         let done = call.result;
-        let end = done + terminal.next_bytes(done)?;
-        call.result += read(done, end.min(room))?;
+        let end = done.saturating_add(terminal.next_bytes(done)?);
+        call.add(read(done, end.min(room))?);
         goes_on = call.result > done && terminal.waits_after(done);
     }
     Ok(())
@@ -263,8 +264,8 @@ fn fill_pipe(me: &Caller, from: u32, to: u32, end: u64, call: &mut Returning) ->
     if input.socket_type == 0 && !ENDLESS.contains(&input.device) {
         return read_typed(from, end, call, |done, end| pour(done, end, true));
     }
-    call.result += pour(call.result, end.min(input.least.into()), true)?;
-    call.result += pour(call.result, end, false)?;
+    call.add(pour(call.result, end.min(input.least.into()), true)?);
+    call.add(pour(call.result, end, false)?);
     Ok(())
 }
 
@@ -307,7 +308,7 @@ fn take_what_is_there(
         };
         call.result = call
             .result
-            .max(done + me.transfer(from, to, done, MAX_BYTES)?);
+            .max(done.saturating_add(me.transfer(from, to, done, MAX_BYTES)?));
     }
     Ok(())
 }
@@ -439,12 +440,12 @@ fn rest_of_bytes(
 fn rest_of_messages(me: &Caller, channel: Channel, call: &Returning) -> Option<Rest> {
     let [_, first, count, ..] = call.arguments;
     let mut count = u64::from(count as u32);
-    let next = first.checked_add(call.result * MESSAGE_BYTES)?;
+    let next = first.checked_add(call.result.checked_mul(MESSAGE_BYTES)?)?;
     if channel.is_write {
         count = count.min(MAX_MESSAGES);
         // A message counts as soon as a part of it is sent.
-        let last = next - MESSAGE_BYTES;
-        let (buffers, at) = (Header::at(last)?.buffers, last + LENGTH_AT);
+        let last = next.checked_sub(MESSAGE_BYTES)?;
+        let (buffers, at) = (Header::at(last)?.buffers, last.checked_add(LENGTH_AT)?);
         let mut sent = 0u32;
         user_read(sent.as_mut_bytes(), at).ok()?;
         if let Some(rest) = rest_of_bytes(me, channel, buffers, sent.into(), Some(at)) {

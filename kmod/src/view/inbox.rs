@@ -52,7 +52,7 @@ impl Inbox {
     /// `ENOBUFS` when too much waits; `ENOMEM`.
     pub(super) fn add(&self, part: KVVec<u8>) -> Result<bool> {
         let mut w = self.waiting.lock();
-        let bytes = w.bytes + part.len();
+        let bytes = w.bytes.saturating_add(part.len());
         if bytes > MAX_BYTES {
             return Err(ENOBUFS);
         }
@@ -78,7 +78,9 @@ impl Inbox {
                 next.flatten()
             };
             let Some(arrived) = next else { return };
-            self.waiting.lock().bytes -= arrived.part.len();
+            let mut w = self.waiting.lock();
+            w.bytes = w.bytes.saturating_sub(arrived.part.len());
+            drop(w);
             take(arrived);
         }
     }

@@ -226,7 +226,7 @@ struct Collector {
 impl Collection {
     fn collect(&mut self, now: u64) -> Result {
         let me = link::me().ok_or(ENXIO)?;
-        self.serial += 1;
+        self.serial = self.serial.saturating_add(1);
         self.taken_ns = now;
         for t in self.tasks.values_mut() {
             t.seen = false;
@@ -241,7 +241,7 @@ impl Collection {
         let mut from = 1;
         while let Some(leader) = next_process(from) {
             let pid = leader.tgid();
-            from = pid + 1;
+            from = pid.saturating_add(1);
             let host = match told_of(me, pid) {
                 Told::Runs => None,
                 Told::Away(host) => Some(host),

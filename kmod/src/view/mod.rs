@@ -325,7 +325,8 @@ pub fn show_machine(file: u32, write: &mut dyn FnMut(&[u8])) -> Result {
     let own = read_machine(file, &mut buffer)?;
     let others = others::machines()?;
     let others = others.iter().filter_map(|m| machine(m).ok());
-    let mut sum = KVVec::of_zeros((2 + others.clone().count()) * MAX_FILE_BYTES)?;
+    let files = others.clone().count().saturating_add(2);
+    let mut sum = KVVec::of_zeros(files.saturating_mul(MAX_FILE_BYTES))?;
     let mut text = Text::new(&mut sum);
     let theirs = others.filter_map(|m| m.get(file as usize).copied());
     sums::add(file, own, theirs, &mut text).map_err(|_| EINVAL)?;

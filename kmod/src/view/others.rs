@@ -58,7 +58,9 @@ pub struct Known {
 impl Known {
     /// Its approximate size.
     fn bytes(&self) -> usize {
-        size_of::<Self>() + 128 + self.strings.len()
+        self.strings
+            .len()
+            .saturating_add(const { size_of::<Self>() + 128 })
     }
 }
 
@@ -468,13 +470,13 @@ impl Others {
                 GFP_KERNEL,
             )?;
             forget(key, &mut bytes);
-            bytes += word.bytes();
-            if self.state.lock().used(peer, bytes) > 100 {
+            let with_it = bytes.saturating_add(word.bytes());
+            if self.state.lock().used(peer, with_it) > 100 {
                 // A part of its processes is better than none.
-                bytes -= word.bytes();
                 is_cut = true;
                 continue;
             }
+            bytes = with_it;
             known::insert(key, word)?;
         }
         let last = flags & Part::LAST != 0;
