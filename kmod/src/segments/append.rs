@@ -32,7 +32,7 @@ pub(super) fn begin(segment: &Segment) -> Result {
         let result = (1..tries).fold(is_free(), |last, _| {
             last.or_else(|e| if e == EBUSY { is_free() } else { Err(e) })
         });
-        tries = 1 + work::random_nonzero() % INSISTS;
+        tries = (work::random_nonzero() % INSISTS).saturating_add(1);
         result.inspect_err(|_| end(segment))
     })
     .map(drop)

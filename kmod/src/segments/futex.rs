@@ -10,14 +10,16 @@ use super::waiters;
 use crate::base::bytes::joined;
 use crate::dsm::futex::{FutexOrder, Word};
 use crate::dsm::nodes::Nodes;
-use crate::dsm::wire::{Call, Op, Wake, PAGE_BYTES};
+use crate::dsm::wire::{Call, Op, Wake};
 use crate::link;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::mm::segment::Need;
+use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
 use crate::sys::probe::futex::{ANY, FUTEX_OWNER_DIED, FUTEX_TID_MASK as OWNER, FUTEX_WAITERS};
 use crate::sys::sync::wait::Until;
 use crate::sys::task::{thread_ending, Ending};
+use core::ops::Sub;
 use core::sync::atomic::Ordering::SeqCst;
 use kernel::sync::atomic::Release;
 use zerocopy::little_endian::U32;
@@ -47,7 +49,7 @@ pub(super) fn carry_out(order: &FutexOrder, done: u32) -> u32 {
                 Nodes::of(node)
             };
             let (call, sent) = (calls::call(Op::Futex, segment.id), left);
-            next = next - asked;
+            next = next.sub(asked);
             let _ = calls::ask_all(asked, &call, wire::bytes(&sent), |node, answer| {
                 left.count_off(wire::split::<U32>(&answer?)?.0.get());
                 unreached = unreached.without(node);
@@ -58,7 +60,7 @@ pub(super) fn carry_out(order: &FutexOrder, done: u32) -> u32 {
             tell(&segment, unreached, &left);
         }
     }
-    order.left() - left.left()
+    order.left().saturating_sub(left.left())
 }
 
 /// Carries out the order of another node.
@@ -118,7 +120,7 @@ pub(super) fn frame(payload: &[u8]) -> Result {
 
 /// Replaces the word at this offset, if `f` returns a new value for it. Returns the old one.
 fn update_word(segment: &Segment, offset: u64, f: impl Fn(u32) -> Option<u32>) -> Result<u32> {
-    let index = offset / PAGE_BYTES as u64;
+    let index = offset / PAGE64;
     // A reference during the wait would count as a pin.
     segment.inode.allocate(index)?;
     loop {
@@ -164,10 +166,10 @@ fn lives(tid: u32, nodes: Nodes) -> Result<bool> {
 
 /// Does what the kernel of a dead node would have done when its threads ended, for the mutexes that somebody waits for.
 pub(super) fn release_orphans(segment: &Segment) {
-    let mut from = 0;
-    while let Some(mutex) = waiters::next_robust_mutex(segment.id, from) {
+    let mut next = Some(0);
+    while let Some(mutex) = next.and_then(|from| waiters::next_robust_mutex(segment.id, from)) {
         let offset = mutex.offset.get();
-        from = offset + 1;
+        next = offset.checked_add(1);
         let owner = update_word(segment, offset, |_| None).map_or(0, |word| word & OWNER);
         // Its owner has the segment mapped, so it runs on a member.
         let others = segment.state.lock().others();

@@ -93,7 +93,11 @@ fn wake_op(a: [u64; 6], is_carried_out: bool, done: u32) -> Result<u32> {
     let words = words(a, vma::lock_current().ok_or(EINTR)?);
     let [_, _, counts @ .., second, code] = a;
     let holds = is_carried_out || operate(second, code as u32)?;
-    let woken = (0..=usize::from(holds)).map(|k| wake(words[k], counts[k] as u32, ANY, 0));
+    let meant = words
+        .into_iter()
+        .zip(counts)
+        .take(if holds { 2 } else { 1 });
+    let woken = meant.map(|(word, count)| wake(word, count as u32, ANY, 0));
     Ok(woken.fold(done, u32::wrapping_add))
 }
 
@@ -118,7 +122,7 @@ fn wait_in_vector(word: Word, [vector, count, ..]: [u64; 6]) {
     let mut is_found = false;
     if let Some(memory) = vma::try_lock_current() {
         for index in 0..(count as u32).min(futex::FUTEX_WAITV_MAX) {
-            let entry = vector.wrapping_add(u64::from(index) * ENTRY_BYTES);
+            let entry = vector.wrapping_add(ENTRY_BYTES.saturating_mul(index.into()));
             let Some([value, address, flags]) = syscall::peek::<[u64; 3]>(entry) else {
                 break;
             };

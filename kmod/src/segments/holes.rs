@@ -30,8 +30,11 @@ fn at_leader(state: &State, from: u64) -> Result<Range<u64>> {
     let first = state
         .page_from(from)
         .map_or(BEYOND, |found| found.0.min(BEYOND));
-    let end = (first + 1..first + SEARCHED).find(|index| state.pages.get(index).is_none());
-    Ok(first..end.unwrap_or(first + SEARCHED))
+    let limit = first.saturating_add(SEARCHED);
+    let end = (first..limit)
+        .skip(1)
+        .find(|index| state.pages.get(index).is_none());
+    Ok(first..end.unwrap_or(limit))
 }
 
 /// Answers [`Op::Extent`].

@@ -48,7 +48,8 @@ pub(super) fn patiently<T>(mut f: impl FnMut() -> Result<T>) -> Result<T> {
             return Err(EIO);
         }
         let longest_ms = (passed_ns / MS).clamp(2, PAUSE_MS);
-        work::sleep(1 + (work::random_nonzero() % longest_ms) as u32);
+        let more_ms = work::random_nonzero().checked_rem(longest_ms).unwrap_or(0);
+        work::sleep((more_ms as u32).saturating_add(1));
     }
 }
 
@@ -103,7 +104,9 @@ pub(super) fn serve(from: NodeId, op: Op, id: u64, data: &[u8]) -> Result<Data> 
         Op::Lead => return Err(EBUSY),
         _ if !runs || !state.is_leader() => return Err(EAGAIN),
         Op::Leave if !state.leavers.0.is_empty() || state.parting.is_some() => return Err(EAGAIN),
-        Op::Leave if now_ns() < state.lacked_room_ns + NO_ROOM_NS => return Err(EAGAIN),
+        Op::Leave if now_ns() < state.lacked_room_ns.saturating_add(NO_ROOM_NS) => {
+            return Err(EAGAIN)
+        }
         Op::Leave => Nodes::NONE,
         Op::Join => Nodes::of(from).without(segment.mount.me),
         _ => {

@@ -3,6 +3,7 @@
 //! The calls that a node answers by itself: questions about names and segments, and its part in a round.
 
 use super::calls::Data;
+use super::count_if;
 use super::pages::entry_of;
 use super::parting::PART_PAGES;
 use super::segment::{segments, Meta, Mount, Phase, Segment, State, MOUNT, MS};
@@ -174,7 +175,7 @@ fn freeze(segment: &Segment, state: &mut State, call: &Call) -> Result<Data> {
         // The requests for the pages ahead are dropped.
         *state.streams = Default::default();
         freeze_pages(state);
-        state.due_ns = now_ns() + ROUND_NS;
+        state.due_ns = now_ns().saturating_add(ROUND_NS);
         segment.needs_upkeep();
     }
     stopped(state)
@@ -192,7 +193,7 @@ fn pause(segment: &Segment, call: &Call) -> Result<Data> {
     state.ballot = ballot;
     state.enter(Phase::Paused);
     let begun_ns = now_ns();
-    state.due_ns = begun_ns + ROUND_NS;
+    state.due_ns = begun_ns.saturating_add(ROUND_NS);
     segment.needs_upkeep();
     while state.requested != 0 || state.saving.batch.stage() == Stage::Sent {
         let seen = segment.changed.rings();
@@ -216,7 +217,7 @@ fn recover(state: &mut State, theirs: &[u8]) -> Result<Data> {
         };
         entry.page.freeze();
         entry.page.thaw();
-        state.recovered.all += 1;
+        state.recovered.all = state.recovered.all.saturating_add(1);
         if let Some(holding) = entry.page.holding() {
             all.extend_from_slice(
                 Reported::new(one.page.get(), holding).as_bytes(),
@@ -245,7 +246,7 @@ fn freeze_pages(state: &mut State) {
     state.saving.batch.take_back();
     for (index, entry) in state.pages.iter_mut() {
         entry.page.freeze();
-        state.recovered.all += 1;
+        state.recovered.all = state.recovered.all.saturating_add(1);
         // Programs may have written to it at any time, so its last save does not fit those of the other pages.
         if entry.page.is_unsaved() && !state.saving.batch.pages().contains(index) {
             entry.page.outdate_saves();
@@ -278,7 +279,7 @@ fn report(state: &State, mut next: u64) -> Result<Data> {
     };
     let mut all = Data::new();
     while let Some((index, page)) = state.page_from(next) {
-        if all.len() == most * size_of::<Reported>() {
+        if all.len() == most.saturating_mul(size_of::<Reported>()) {
             break;
         }
         if let Some(holding) = page.holding() {
@@ -301,10 +302,10 @@ fn figures(segment: &Segment, state: &State) -> Figures {
         ..*state.figures
     };
     for (index, entry) in &state.pages {
-        f.shared += u64::from(entry.page.access() == Access::Shared);
-        f.modified += u64::from(entry.page.access() == Access::Modified);
-        f.lost += u64::from(entry.page.is_lost());
-        f.unsaved += u64::from(entry.page.safety() != Safety::Saved);
+        count_if(&mut f.shared, entry.page.access() == Access::Shared);
+        count_if(&mut f.modified, entry.page.access() == Access::Modified);
+        count_if(&mut f.lost, entry.page.is_lost());
+        count_if(&mut f.unsaved, entry.page.safety() != Safety::Saved);
         let mut page = HotPage {
             page: (*index).into(),
             waits: u64::from(entry.waits).into(),

@@ -71,6 +71,7 @@ use crate::sys::prelude::*;
 use calls::Places;
 use kernel::types::ScopeGuard;
 use segment::{segments, MOUNT};
+use zerocopy::little_endian::U64;
 
 /// The file system can be mounted until this is dropped.
 pub struct Service {
@@ -197,11 +198,13 @@ pub fn leaving_offsets() -> impl Iterator<Item = (u64, u64)> {
 
 /// Number of segments that programs of this node use, and that other nodes may lose pages of if it goes down.
 pub fn kept_open() -> u32 {
-    let mut count = 0;
-    for (_, s) in segments::all() {
-        count += u32::from(s.state.lock().is_kept_open());
-    }
-    count
+    let kept = segments::all().filter(|(_, s)| s.state.lock().is_kept_open());
+    kept.count() as u32
+}
+
+/// Adds one to a figure of a segment, if the condition holds.
+fn count_if(figure: &mut U64, holds: bool) {
+    figure.set(figure.get().saturating_add(holds.into()));
 }
 
 /// Describes the segments of which this node is a member.

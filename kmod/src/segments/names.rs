@@ -49,7 +49,7 @@ impl Names {
 
     /// Counts a segment of a user, if he may have it.
     pub(super) fn add_segment(&mut self, user: u32) -> Result {
-        let count = self.must_have_room(user)? + 1;
+        let count = self.must_have_room(user)?.saturating_add(1);
         self.counts
             .try_create_and_insert(user, count, GFP_KERNEL)
             .map(drop)
@@ -58,7 +58,9 @@ impl Names {
     /// Such a segment counts `now` times instead of `before` times.
     pub(super) fn recount(&mut self, user: u32, before: usize, now: usize) {
         match self.counts.get_mut(&user) {
-            Some(count) if *count + now > before => *count = *count + now - before,
+            Some(count) if count.saturating_add(now) > before => {
+                *count = count.saturating_add(now).saturating_sub(before)
+            }
             _ => drop(self.counts.remove_node(&user)),
         }
     }

@@ -64,7 +64,10 @@ impl Outbox {
             let room = match is_long {
                 true => LONG_BYTES.saturating_sub(frame.len()),
                 false => {
-                    head.len() + size_of::<Record>() + contents.as_ref().map_or(0, |_| PAGE_BYTES)
+                    let page = contents.as_ref().map_or(0, |_| PAGE_BYTES);
+                    head.len()
+                        .saturating_add(size_of::<Record>())
+                        .saturating_add(page)
                 }
             };
             frame.reserve(room, GFP_KERNEL)?;

@@ -5,9 +5,11 @@
 
 mod saving;
 
+use super::count_if;
 use super::outbox::Outbox;
 use super::payers::Payers;
 use super::segment::{segments, Entry, Mount, Phase, Segment, State, MS};
+use crate::base::clock::in_ms;
 use crate::dsm::page::{Access, Event, Host, Message, Page};
 use crate::dsm::wire::{Figures, Pages, Record};
 use crate::proto::id::NodeId;
@@ -65,7 +67,7 @@ impl Host for OnPage<'_> {
             .has_data()
             .then(|| self.inode.page(self.index))
             .flatten();
-        self.figures.sent += u64::from(contents.is_some());
+        count_if(&mut self.figures.sent, contents.is_some());
         self.outbox.add(to, self.index, message, contents);
     }
 
@@ -76,7 +78,7 @@ impl Host for OnPage<'_> {
 
     /// Whoever has asked for the page has allocated it. Only the contents that another node saves may find no memory.
     fn store(&mut self) -> bool {
-        self.figures.received += u64::from(!self.received.is_empty());
+        count_if(&mut self.figures.received, !self.received.is_empty());
         let Ok(folio) = self.payers.allocate(self.inode, self.index) else {
             return false;
         };
@@ -194,13 +196,16 @@ impl Steps<'_> {
         };
         let was_requested = entry.page.is_requested();
         self.has_failed = entry.page.step(event, &mut host).is_err();
-        state.requested = (state.requested + u64::from(entry.page.is_requested()))
+        state.requested = state
+            .requested
+            .saturating_add(entry.page.is_requested().into())
             .saturating_sub(was_requested.into());
         if host.has_arrived {
             entry.habit.arrive(self.now_ns);
             self.has_arrived = true;
         }
-        state.lately_sent += state.figures.sent.get() - sent;
+        let sent = state.figures.sent.get().saturating_sub(sent);
+        state.lately_sent = state.lately_sent.saturating_add(sent);
     }
 
     /// Gives other nodes what they wait for, if programs have had their turn. Otherwise returns how long that will take.
@@ -280,7 +285,7 @@ impl Steps<'_> {
         if !entry.page.is_requested() {
             let wanted = entry.habit.ask(access, has, now_ns);
             entry.waits = entry.waits.saturating_add(1);
-            self.state.figures.faults += 1;
+            count_if(&mut self.state.figures.faults, true);
             self.step(index, Event::Need(wanted), &[]);
         }
         // An owner whose sharers have left needs no message.
@@ -425,7 +430,7 @@ pub(super) fn fetch_all(
 /// # Errors
 /// `EINTR`; `ETIMEDOUT` when a brief wait is over.
 pub(super) fn wait(segment: &Segment, index: u64, need: Need, until: Until) -> Result {
-    let end_ns = (until == Until::KillHoldingLock).then(|| now_ns() + u64::from(BRIEF_MS) * MS);
+    let end_ns = (until == Until::KillHoldingLock).then(|| in_ms(BRIEF_MS));
     loop {
         let seen = segment.changed.rings();
         if obtain(segment, &mut segment.state.lock(), index, need) != Err(EAGAIN) {

@@ -18,7 +18,8 @@ const MAX_ASKED: usize = 8;
 
 /// For how many such pages of a segment this node has room.
 pub(super) fn room(inode: &Inode) -> u64 {
-    inode.reserved() + free_pages().saturating_sub(limit_pages() / SPARE_PART)
+    let free = free_pages().saturating_sub(limit_pages() / SPARE_PART);
+    inode.reserved().saturating_add(free)
 }
 
 /// The cgroups of those who have opened a segment on this node.
@@ -33,7 +34,7 @@ pub(super) struct Payers {
 impl Payers {
     /// The caller opens the segment. Returns the number for [`Payers::remove`], which is not 0.
     pub(super) fn add(&mut self) -> Result<u64> {
-        self.next += 1;
+        self.next = self.next.checked_add(1).ok_or(EOVERFLOW)?;
         let payer = Arc::new(Payer::current(), GFP_KERNEL)?;
         self.open
             .try_create_and_insert(self.next, payer, GFP_KERNEL)?;

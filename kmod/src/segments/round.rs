@@ -29,6 +29,7 @@ use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::wire;
 use crate::sys::prelude::*;
 use core::cmp::Ordering;
+use core::ops::Sub;
 use kernel::rbtree::RBTree;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
@@ -119,7 +120,7 @@ fn add_reports(tallies: &mut Tallies, node: NodeId, reports: &[u8]) -> Result {
 /// The page behind the reports from `first` on, if they are the `most` that an answer has.
 fn next_to_report(reports: &[u8], first: u64, most: usize) -> Result<Option<u64>> {
     let all = <[Reported]>::ref_from_bytes(reports).map_err(|_| EPROTO)?;
-    let last = all.get(most - 1).map(|last| last.page.get());
+    let last = all.get(most.saturating_sub(1)).map(|last| last.page.get());
     Ok(last
         .filter(|last| *last >= first)
         .and_then(|last| last.checked_add(1)))
@@ -170,9 +171,9 @@ impl<'a> Round<'a> {
             let all = self.meta.description.members() | joiners;
             let Some(node) = self.in_order(all).find(|node| !asked.has(*node)) else {
                 // These have missed the round that left them out. Nobody has kept track of their copies since.
-                let left_out = self.survivors - self.meta.description.members();
-                self.survivors = self.survivors - left_out;
-                self.users = self.users - left_out;
+                let left_out = self.survivors.sub(self.meta.description.members());
+                self.survivors = self.survivors.sub(left_out);
+                self.users = self.users.sub(left_out);
                 return Ok(());
             };
             asked = asked.with(node);
@@ -197,7 +198,7 @@ impl<'a> Round<'a> {
         let mine = &mut self.meta.description;
         if theirs.members().has(node) {
             self.survivors = self.survivors.with(node);
-            self.epochs[usize::from(node.get())] = theirs.epoch.get();
+            *self.epochs.get_mut(usize::from(node.get())).ok_or(EPROTO)? = theirs.epoch.get();
             // Only the leader reserves, without a change of the serial.
             let reserved_end = match theirs
                 .attributes
@@ -238,7 +239,7 @@ impl<'a> Round<'a> {
 
     fn complete(&mut self, change: Option<&Change>) -> Result {
         let d = &mut self.meta.description;
-        let dead = d.members() - self.survivors;
+        let dead = d.members().sub(self.survivors);
         let saves = match d.copies() {
             1 => Saves::None,
             _ => Saves::after(dead),
@@ -266,7 +267,7 @@ impl<'a> Round<'a> {
 
         let is_needed = !self.users.is_empty() || !self.meta.names.is_empty();
         let may_leave = self.leavers.unwrap_or(Nodes::ALL);
-        let stay = self.users.with(self.me) | (self.survivors - may_leave);
+        let stay = self.users.with(self.me) | self.survivors.sub(may_leave);
         let (members, leader) = match self.leavers.map(|leavers| leavers.first()) {
             _ if !is_needed => (Nodes::NONE, self.me),
             None => {
@@ -293,7 +294,7 @@ impl<'a> Round<'a> {
         if !may_leave.is_empty() {
             let mut state = self.segment.state.lock();
             if state.parting.is_none() {
-                state.leavers = (members - stay, 0);
+                state.leavers = (members.sub(stay), 0);
             }
         }
         self.segment.needs_upkeep();
@@ -369,7 +370,7 @@ impl<'a> Round<'a> {
     #[inline(never)]
     fn release_part(&self, node: NodeId, stay: Nodes) -> Result<bool> {
         let begun = self.take_parting(node);
-        if !(self.survivors - stay).has(node) {
+        if !self.survivors.sub(stay).has(node) {
             return Ok(false);
         }
         let mut parting = begun.map_or_else(|| Parting::new(node, None), Ok)?;

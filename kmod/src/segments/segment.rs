@@ -357,7 +357,7 @@ impl State {
         if phase == Phase::Running {
             self.stopped_ns = 0;
             let r = &mut *self.recovered;
-            (r.most, r.before) = (r.most.max(r.all - r.before), r.all);
+            (r.most, r.before) = (r.most.max(r.all.saturating_sub(r.before)), r.all);
         } else if self.stopped_ns == 0 {
             self.stopped_ns = now_ns();
         }
@@ -423,7 +423,7 @@ impl Segment {
             lately_sent: 0,
             stopped_ns: now_ns,
             // Until then, a program has opened it.
-            due_ns: now_ns + 10_000 * MS,
+            due_ns: now_ns.saturating_add(10_000 * MS),
             unused_ns: now_ns,
             is_cutting: false,
             leavers: (Nodes::NONE, 0),
@@ -498,15 +498,16 @@ impl Segment {
     pub(super) fn recount(&self, state: &mut State, f: impl FnOnce(&mut State)) {
         let before = i32::from(state.is_leaving());
         f(state);
-        self.mount
-            .leaving
-            .add(i32::from(state.is_leaving()) - before, Relaxed);
+        let more = i32::from(state.is_leaving()).saturating_sub(before);
+        self.mount.leaving.add(more, Relaxed);
     }
 
     /// Counts one user less. Returns whether that was the last one: then it needs upkeep.
     pub(super) fn drop_user(&self) -> bool {
         let mut state = self.state.lock();
-        self.recount(&mut state, |state| state.users -= 1);
+        self.recount(&mut state, |state| {
+            state.users = state.users.saturating_sub(1)
+        });
         if state.users == 0 {
             self.inode.unreserve(0);
             (state.unused_ns, state.due_ns) = (now_ns(), 0);

@@ -83,14 +83,14 @@ pub(super) fn run(mount: &Mount) {
                 let Some(again_ns) = [tend(&segment), retry_ns].into_iter().flatten().min() else {
                     continue;
                 };
-                segment.state.lock().due_ns = now_ns() + again_ns;
+                segment.state.lock().due_ns = now_ns().saturating_add(again_ns);
                 segment.needs_upkeep();
                 pause_ns = again_ns;
             }
             next_ns = Some(next_ns.unwrap_or(LOOK_NS).min(pause_ns));
         }
         match next_ns {
-            Some(next_ns) => work::sleep((next_ns / MS) as u32 + 1),
+            Some(next_ns) => work::sleep(((next_ns / MS) as u32).saturating_add(1)),
             None => drop(mount.upkeep.wait(seen, Until::Signal, u32::MAX)),
         }
     }
@@ -120,7 +120,7 @@ fn tend(segment: &Segment) -> Option<u64> {
         _ if is_member && phase != Phase::Running => {
             // An error means that it is too early.
             let _ = repair(segment, ballot);
-            Some(REPAIR_NS + work::random_nonzero() % (2 * REPAIR_NS))
+            Some(REPAIR_NS.saturating_add(work::random_nonzero() % (2 * REPAIR_NS)))
         }
         _ if parting.is_some() => {
             Some(next_part(segment, parting.into_iter().collect()).map_or(REPAIR_NS, |()| PART_NS))
@@ -139,7 +139,7 @@ fn tend(segment: &Segment) -> Option<u64> {
             }
             Some(LINGER_NS)
         }
-        _ if unused_ns < LINGER_NS => Some(LINGER_NS - unused_ns),
+        _ if unused_ns < LINGER_NS => LINGER_NS.checked_sub(unused_ns),
         _ if sent >= STREAMING_PAGES && unused_ns < STREAMING_NS => Some(LINGER_NS),
         _ => {
             // If it fails, it is tried again.

@@ -20,7 +20,9 @@ pub(super) fn add(mount: &Arc<Mount>, id: u64) -> Result<Arc<Segment>> {
             }
         })?,
     };
-    segment.recount(&mut segment.state.lock(), |state| state.users += 1);
+    segment.recount(&mut segment.state.lock(), |state| {
+        state.users = state.users.saturating_add(1)
+    });
     Ok(segment)
 }
 

@@ -62,7 +62,7 @@ fn node<K, V>(key: K, value: V) -> Result<RBTreeNode<K, V>> {
 
 /// Carries out an order for the threads of this node. Returns their number.
 pub(super) fn carry_out(order: &FutexOrder) -> u32 {
-    let (mut next, mut done) = ((order.from, i32::MIN, 0), 0);
+    let (mut next, mut done) = ((order.from, i32::MIN, 0), 0u32);
     with(|threads| {
         // Threads that are requeued to the same word must not be found again.
         let last_arrival = threads.arrivals;
@@ -71,7 +71,7 @@ pub(super) fn carry_out(order: &FutexOrder) -> u32 {
             if word != order.from || done == order.left() {
                 break;
             }
-            next = (word, priority, arrival + 1);
+            next = (word, priority, arrival.saturating_add(1));
             let is_meant =
                 |bitset: u32| arrival <= last_arrival && bitset & order.bitset.get() != 0;
             let Some(waiter) = threads.waiters.get_mut(&id).filter(|w| is_meant(w.bitset)) else {
@@ -79,7 +79,7 @@ pub(super) fn carry_out(order: &FutexOrder) -> u32 {
             };
             match threads.queue.remove_node(&waiter.place) {
                 Some(node) if done >= order.wakes.get() && order.to.segment != 0 => {
-                    threads.arrivals += 1;
+                    threads.arrivals = threads.arrivals.saturating_add(1);
                     waiter.place = (order.to, priority, threads.arrivals);
                     (waiter.is_requeued, waiter.is_robust) = (true, false);
                     let node = node.into_reservation().into_node(waiter.place, id);
@@ -87,7 +87,7 @@ pub(super) fn carry_out(order: &FutexOrder) -> u32 {
                 }
                 _ => interrupt(&waiter.thread),
             }
-            done += 1;
+            done = done.saturating_add(1);
         }
     });
     done
@@ -121,7 +121,7 @@ pub(super) fn wait(word: Word, address: u64, value: u32, bitset: u32, index: u32
         if !futex::has_value_now(address, value) {
             return Err(EAGAIN);
         }
-        threads.arrivals += 1;
+        threads.arrivals = threads.arrivals.saturating_add(1);
         let place = (word, futex::priority(), threads.arrivals);
         let waiter = Waiter {
             thread: ARef::from(&**current!()),

@@ -5,12 +5,13 @@
 
 use super::remote::ask_all;
 use super::table::{self, on_return, Alias};
-use crate::dsm::wire::{Change, Op, PAGE_BYTES};
+use crate::dsm::wire::{Change, Op};
 use crate::segments::files;
 use crate::sys::fs::inode::Permissions;
 use crate::sys::mm::alias::attachment;
 use crate::sys::mm::alias::sysv::{Calls, Shm, IPC_RMID, IPC_SET, IPC_STAT, NATTCH_OFFSET};
 use crate::sys::mm::segment::real_time_ns;
+use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall;
 use kernel::alloc::flags::__GFP_NOWARN;
@@ -27,7 +28,7 @@ impl Calls for ShmCalls {
     fn detach() {
         on_return(|| {
             let (address, mut attached) = (syscall::arguments()[0], None);
-            if syscall::result() == EINVAL.to_errno().into() && address % PAGE_BYTES as u64 == 0 {
+            if syscall::result() == EINVAL.to_errno().into() && address % PAGE64 == 0 {
                 while attachment::detach_part(address, &mut attached).is_ok() {
                     syscall::set_result(0);
                 }

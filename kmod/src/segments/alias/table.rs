@@ -74,7 +74,7 @@ pub(super) fn on_return(f: impl FnOnce() + 'static) -> bool {
 
 fn with_id<T>(index: &RBTree<Key, T>, id: u64) -> impl Iterator<Item = &T> {
     let from = move |inode| Some(*index.cursor_lower_bound(&(id, inode))?.current().0);
-    core::iter::successors(from(0), move |key| from(key.1 + 1))
+    core::iter::successors(from(0), move |key| from(key.1.checked_add(1)?))
         .map_while(move |key| index.get(&key).filter(|_| key.0 == id))
 }
 

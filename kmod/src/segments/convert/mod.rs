@@ -142,7 +142,7 @@ impl<'a> Conversion<'a> {
 
     /// Checks that only the processes have the old files.
     fn must_be_alone(&mut self) -> Result {
-        let count = |pair: &Pair<'_>| pair.uses.set(pair.uses.get() + 1);
+        let count = |pair: &Pair<'_>| pair.uses.set(pair.uses.get().saturating_add(1));
         for t in &self.tasks {
             t.for_each_file(|file, _| pair_of(&self.objects, file).map_or((), count));
         }

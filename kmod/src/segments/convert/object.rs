@@ -75,7 +75,8 @@ impl<'a> Object<'a> {
 
     pub(super) fn must_have_no_others(&mut self) -> Result {
         // The caller has one reference.
-        let is_counted = |pair: &Pair<'_>| pair.old.references() == pair.uses.take() + 1;
+        let is_counted =
+            |pair: &Pair<'_>| pair.old.references() == pair.uses.take().saturating_add(1);
         // Whoever has opened or attached it since the first count waits for the alias.
         let others_wait = self.alias.is_some() && self.mark.is_some();
         let is_alone = self.pairs.values().all(is_counted)
@@ -160,7 +161,7 @@ fn copy_pages(from: &Held, to: &Held, end_ns: u64) -> Result {
             page.clear();
         }
         cond_resched();
-        next = offset + PAGE64;
+        next = offset.checked_add(PAGE64).ok_or(EFBIG)?;
     }
     Ok(())
 }

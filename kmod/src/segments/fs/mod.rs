@@ -98,7 +98,8 @@ impl FileSystem for Segments {
         let shrinks = change.has(Change::RESIZE) && end < node.size();
         if shrinks && end % PAGE64 != 0 && node.origin() & SEAL_SHRINK == 0 {
             // What lies behind the new end in its page must be zero when the segment grows again.
-            Use::open(node.id())?.zero(end, end.next_multiple_of(PAGE64))?;
+            let end_of_page = end.checked_next_multiple_of(PAGE64).ok_or(EFBIG)?;
+            Use::open(node.id())?.zero(end, end_of_page)?;
         }
         open::change(node.id(), change)?;
         match change.has(Change::UID) {

@@ -46,13 +46,19 @@ fn copy(
     buffer: &mut Iter<'_>,
     mut step: impl FnMut(u64, &mut Iter<'_>, &mut [u8]) -> Result<usize>,
 ) -> Result<usize> {
-    let (mut detour, mut done) = (KVec::of_zeros(PAGE)?, 0);
+    let (mut detour, mut done) = (KVec::of_zeros(PAGE)?, 0usize);
     while buffer.count() != 0 {
-        let most = buffer.count().min(PAGE - *position as usize % PAGE);
-        match step(*position, buffer, &mut detour[..most]) {
+        let rest_of_page = (*position as usize % PAGE..PAGE).len();
+        let room = detour
+            .get_mut(..buffer.count().min(rest_of_page))
+            .ok_or(EIO)?;
+        match step(*position, buffer, room) {
             Err(e) if done == 0 && e != ENXIO => return Err(e),
             Ok(0) | Err(_) => break,
-            Ok(n) => (*position, done) = (*position + n as u64, done + n),
+            Ok(n) => {
+                *position = position.checked_add(n as u64).ok_or(EOVERFLOW)?;
+                done = done.saturating_add(n);
+            }
         }
         cond_resched();
     }
@@ -100,7 +106,11 @@ impl Use {
             let offset = start as usize % PAGE;
             match self.lock_page(start / PAGE64, Need::WRITE) {
                 Err(e) if e == ENXIO => {}
-                page => page?.write(offset, offset + (end - start) as usize, &[]),
+                page => page?.write(
+                    offset,
+                    offset.saturating_add((start..end).length() as usize),
+                    &[],
+                ),
             }
         }
         Ok(())
@@ -115,7 +125,7 @@ impl Use {
         };
         let page = must_live().and_then(|()| self.lock_page(at / PAGE64, need));
         page.inspect_err(|_| from.revert(n))?
-            .write(offset, offset + n, data);
+            .write(offset, offset.saturating_add(n), data);
         Ok(n)
     }
 
@@ -125,7 +135,7 @@ impl Use {
         if bytes == 0 {
             return Ok(0);
         }
-        self.must_lack(SEAL_WRITE | SEAL_GROW, call.position + bytes)?;
+        self.must_lack(SEAL_WRITE | SEAL_GROW, call.position.saturating_add(bytes))?;
         let mut appended_end = 0;
         if call.appends {
             let offset = change_range(self.0.id, Change::APPEND, 0, 0)?;
@@ -227,13 +237,17 @@ impl OpenSegment for Use {
             must_live()?;
             if at < hole_end {
                 // What lies behind `hole_end` may have been appended since.
-                n = n.min((hole_end - at) as usize);
+                n = n.min((at..hole_end).length() as usize);
                 detour.fill(0);
             } else {
                 self.lock_page(at / PAGE64, need)?
                     .read(at as usize % PAGE, detour);
             }
-            Some(to.put(&detour[..n])).filter(|n| *n != 0).ok_or(EFAULT)
+            detour
+                .get(..n)
+                .map(|data| to.put(data))
+                .filter(|n| *n != 0)
+                .ok_or(EFAULT)
         })
     }
 
@@ -250,17 +264,24 @@ impl OpenSegment for Use {
 
     fn punch(&self, start: u64, end: u64) -> Result {
         self.must_lack(SEAL_WRITE, 0)?;
-        let first_whole = start.next_multiple_of(PAGE64).min(end);
+        let first_whole = start
+            .checked_next_multiple_of(PAGE64)
+            .ok_or(EFBIG)?
+            .min(end);
         self.zero(start, first_whole)?;
-        self.zero((end - end % PAGE64).max(first_whole), end)?;
+        self.zero((end & !(PAGE64 - 1)).max(first_whole), end)?;
         change_range(self.0.id, Change::PUNCH, start, end).map(drop)
     }
 
     fn allocate(&self, start: u64, end: u64, extends: bool) -> Result {
-        let (inode, first, last) = (&self.0.inode, start / PAGE64, (end - 1) / PAGE64);
+        let (inode, first) = (&self.0.inode, start / PAGE64);
+        let last = end.checked_sub(1).ok_or(EINVAL)? / PAGE64;
         self.must_lack(SEAL_GROW, end)?;
         inode.check_size(end)?;
-        if last + 1 - first > inode.count_pages(first, last) + free_pages() + inode.reserved() {
+        let lacking = (first..end.div_ceil(PAGE64))
+            .length()
+            .saturating_sub(inode.count_pages(first, last));
+        if lacking > free_pages().saturating_add(inode.reserved()) {
             return Err(ENOSPC);
         }
         for index in first..=last {

@@ -41,7 +41,7 @@ pub(super) fn get(node: &Node, name: &[u8], room: usize) -> Result<KVec<u8>> {
         figures(segment?)
     } else if name == COPIES.as_bytes() {
         let found = leader::find(&*Mount::get()?, segment?)?;
-        joined(&[&[b'0' + found.copies() as u8]])
+        joined(&[&[b'0'.saturating_add(found.copies() as u8)]])
     } else if let Some(text) = name.strip_prefix(FIGURES_OF.as_bytes()) {
         let id = number(node, text)?;
         next_unnamed(id.wrapping_sub(1))
@@ -54,7 +54,7 @@ pub(super) fn get(node: &Node, name: &[u8], room: usize) -> Result<KVec<u8>> {
             node,
             name.strip_prefix(UNNAMED.as_bytes()).ok_or(EOPNOTSUPP)?,
         )?;
-        let mut value = KVec::of_zeros(size_of::<Attributes>() + alias::NAME_BYTES)?;
+        let mut value = KVec::of_zeros(const { size_of::<Attributes>() + alias::NAME_BYTES })?;
         // Otherwise the caller only learns the size of the longest value.
         if room >= value.len() {
             let (found, (head, rest)) = (
@@ -62,7 +62,7 @@ pub(super) fn get(node: &Node, name: &[u8], room: usize) -> Result<KVec<u8>> {
                 value.split_at_mut(size_of::<Attributes>()),
             );
             head.copy_from_slice(found.as_bytes());
-            let bytes = head.len() + alias::name(found.id.get(), rest);
+            let bytes = head.len().saturating_add(alias::name(found.id.get(), rest));
             value.truncate(bytes);
         }
         Ok(value)
@@ -72,9 +72,13 @@ pub(super) fn get(node: &Node, name: &[u8], room: usize) -> Result<KVec<u8>> {
 pub(super) fn set(node: &Node, name: &[u8], value: &[u8]) -> Result {
     match value {
         _ if name != COPIES.as_bytes() => Err(EOPNOTSUPP),
-        [digit @ (b'1' | b'2')] if !node.is_directory() => {
-            change_range(node.id(), Change::COPIES, 0, (digit - b'0').into()).map(drop)
-        }
+        [digit @ (b'1' | b'2')] if !node.is_directory() => change_range(
+            node.id(),
+            Change::COPIES,
+            0,
+            digit.saturating_sub(b'0').into(),
+        )
+        .map(drop),
         _ => Err(EINVAL),
     }
 }

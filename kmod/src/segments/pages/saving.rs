@@ -95,7 +95,7 @@ impl Steps<'_> {
         let passed_ns = self.now_ns.saturating_sub(self.state.saving.since_ns);
         let has_more = self.state.saving.next_single.is_some();
         match self.state.saving.batch.stage() {
-            Stage::Sent => self.has_failed |= passed_ns > u64::from(UNANSWERED_MS) * MS,
+            Stage::Sent => self.has_failed |= passed_ns > const { UNANSWERED_MS as u64 * MS },
             Stage::Open if !has_more || passed_ns < REST_NS => {}
             Stage::Open | Stage::Closed => {
                 fill_up(self.state);
@@ -125,7 +125,7 @@ impl Steps<'_> {
             }
             self.note_busy(index, !is_protected);
             has_all &= is_protected;
-            place += 1;
+            place = place.saturating_add(1);
         }
         has_all
     }
@@ -137,7 +137,7 @@ impl Steps<'_> {
             if self.state.pages.get(&index).is_some_and(|e| e.is_pinned) {
                 self.state.saving.first_pinned = lowest(self.state.saving.first_pinned, index);
             }
-            place += 1;
+            place = place.saturating_add(1);
         }
         if place != 0 {
             self.state.saving.batch.send();
