@@ -231,7 +231,7 @@ impl Handover {
             let reader = self.reader_for(s).map_err(|e| (e, s.file.clone()))?;
             if let Some(s) = self.shares.get_mut(self.begun) {
                 (s.reader, s.is_partial) = (reader, s.lock.is_divided());
-                self.begun += 1;
+                self.begun = self.begun.saturating_add(1);
                 if s.lock.is_remote != 0 {
                     // With a delegation, the client would not tell the server.
                     s.file.return_any_delegation();

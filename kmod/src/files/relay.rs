@@ -15,6 +15,7 @@ pub mod kept;
 use self::kept::Unseen;
 use super::forward::guest::Proxy;
 use super::forward::pool::{self, Place};
+use crate::base::clock::in_ms;
 use crate::image::Terminal;
 use crate::linux::{SIGCONT, SIGHUP, SIGWINCH, SI_KERNEL, TCGETS2, TIOCGWINSZ};
 use crate::process::processes;
@@ -402,7 +403,7 @@ impl Relay {
     /// Writes all that is left to the terminal at home, which may not take it: its user may not look.
     fn show_rest(&self) -> Result {
         let mut buffer = KVec::of_zeros(BUFFER_BYTES)?;
-        let end_ns = task::now_ns() + u64::from(PRINT_MS) * 1_000_000;
+        let end_ns = in_ms(PRINT_MS);
         loop {
             let text = core::mem::replace(&mut *self.printed.lock(), KVec::new());
             match self.show(&text) {
@@ -476,8 +477,10 @@ impl Relay {
             return;
         };
         let at = |k: usize| {
-            let number = answer.data().get(2 * k..2 * k + 2);
-            number.map_or(0, |n| u16::from_le_bytes([n[0], n[1]]))
+            let number = answer.data().chunks_exact(2).nth(k);
+            number
+                .and_then(|n| n.try_into().ok())
+                .map_or(0, u16::from_le_bytes)
         };
         self.tty.resize(&Terminal {
             rows: at(0),
@@ -546,7 +549,8 @@ fn is_interruption(e: Error) -> bool {
 fn is_raw(settings: &[u8]) -> bool {
     let at = |k: usize| {
         let number = settings
-            .get(4 * k..4 * k + 4)
+            .chunks_exact(4)
+            .nth(k)
             .and_then(|n| n.try_into().ok());
         number.map_or(0, u32::from_le_bytes)
     };

@@ -368,7 +368,8 @@ impl Captured {
                     let mut noted = self.note(&d.file, &f, kind, name, here, to, own)?;
                     let is_being_read = kind.number() == FileKind::Directory && f.pos != 0;
                     if is_being_read {
-                        noted.file.id = U64::new(d.file.next_names().map_or(0, |hash| hash + 1));
+                        noted.file.id =
+                            U64::new(d.file.next_names().map_or(0, |hash| hash.saturating_add(1)));
                     }
                     self.files.push(noted, GFP_KERNEL)?;
                     known.try_create_and_insert(d.file.identity(), n, GFP_KERNEL)?;
@@ -510,12 +511,12 @@ impl Captured {
     }
 
     fn bytes(&self) -> usize {
-        let files: usize = self
+        let files = self
             .files
             .iter()
-            .map(|f| wire_file::file_bytes(f.path.len()))
-            .sum();
-        size_of::<Head>() + files + self.fds.len() * size_of::<Fd>()
+            .map(|f| wire_file::file_bytes(f.path.len()));
+        let rest = size_of::<Head>().saturating_add(size_of_val(self.fds.as_slice()));
+        files.fold(rest, usize::saturating_add)
     }
 
     /// The body of the image's record of files.
@@ -530,7 +531,7 @@ impl Captured {
         };
         v.extend_from_slice(wire::bytes(&head), GFP_KERNEL)?;
         for f in &self.files {
-            let end = v.len() + wire_file::file_bytes(f.path.len());
+            let end = v.len().saturating_add(wire_file::file_bytes(f.path.len()));
             v.extend_from_slice(wire::bytes(&f.file), GFP_KERNEL)?;
             v.extend_from_slice(&f.path, GFP_KERNEL)?;
             v.resize(end, 0, GFP_KERNEL)?;

@@ -131,9 +131,9 @@ impl Offer {
         if piece.frame.is_empty() {
             piece.frame = piece.answer.wait()?;
         }
-        let rest = piece.frame.get(REPLY_BYTES + piece.used..);
+        let rest = piece.frame.get(REPLY_BYTES.saturating_add(piece.used)..);
         let taken = rest.and_then(|rest| rest.get(..bytes)).ok_or(EIO)?;
-        piece.used += bytes;
+        piece.used = piece.used.saturating_add(bytes);
         Ok(taken)
     }
 }
@@ -158,7 +158,7 @@ impl Original {
             req: number,
             ..Reply::new_zeroed()
         };
-        let mut frame = KVVec::with_capacity(REPLY_BYTES + bytes, GFP_KERNEL).ok()?;
+        let mut frame = KVVec::with_capacity(REPLY_BYTES.saturating_add(bytes), GFP_KERNEL).ok()?;
         frame
             .extend_from_slice(wire::bytes(&head), GFP_KERNEL)
             .ok()?;
@@ -173,7 +173,7 @@ impl Original {
     /// What the caller has not used of it.
     fn rest(&self, call: &SocketCall) -> Option<&[u8]> {
         let used = call.piece_used.get() as usize;
-        let rest = self.frame.get(REPLY_BYTES + used..);
+        let rest = self.frame.get(REPLY_BYTES.saturating_add(used)..);
         rest.filter(|_| self.number == call.piece)
     }
 }
@@ -222,7 +222,8 @@ impl Sent {
     pub(super) fn bytes(&self) -> usize {
         let pieces = self.pieces.lock();
         let all = pieces.iter().flatten();
-        all.map(|piece| piece.frame.len() - REPLY_BYTES).sum()
+        all.map(|piece| piece.frame.len().saturating_sub(REPLY_BYTES))
+            .sum()
     }
 
     /// Drops the pieces, so that no later answer relies on them.

@@ -31,7 +31,7 @@ impl Outcome {
 
     /// An outcome with data.
     pub fn with(result: i64, data: &[u8]) -> Result<Self> {
-        let mut frame = KVVec::with_capacity(REPLY_BYTES + data.len(), GFP_KERNEL)?;
+        let mut frame = KVVec::with_capacity(REPLY_BYTES.saturating_add(data.len()), GFP_KERNEL)?;
         frame.resize(REPLY_BYTES, 0, GFP_KERNEL)?;
         frame.extend_from_slice(data, GFP_KERNEL)?;
         Ok(Self {

@@ -59,7 +59,7 @@ impl Proxy {
         }
         let answer = self.ask_once(None, &OnSignal::WaitBriefly, o, &[]);
         if matches!(answer, Err(e) if e == ETIMEDOUT) {
-            silent_until.store(task::now_ns() + SILENT_NS, Relaxed);
+            silent_until.store(task::now_ns().saturating_add(SILENT_NS), Relaxed);
         }
         Ok(answer?.result)
     }
@@ -97,7 +97,7 @@ impl Proxy {
             if index == 0 {
                 attr = self.getattr().ok()?;
             }
-            let (number, pid) = (index + 1, lock.pid.get() as i32);
+            let (number, pid) = (index.saturating_add(1), lock.pid.get() as i32);
             seq_print!(
                 to,
                 "lock:\t{}: {} ADVISORY  {} {} ",
@@ -210,10 +210,10 @@ impl Forwarded for Proxy {
                 return Err(EIO);
             }
             let n = to.put(got);
-            total += n;
+            total = total.saturating_add(n);
             if n < got.len() {
                 if pos < 0 && !self.kind.is_stream() {
-                    self.seek(file, n as i64 - a.result, SEEK_CUR)?;
+                    self.seek(file, (n as i64).saturating_sub(a.result), SEEK_CUR)?;
                 }
                 return if total == 0 { Err(EFAULT) } else { Ok(total) };
             }
@@ -249,7 +249,7 @@ impl Forwarded for Proxy {
                 }
                 return if total == 0 { Err(EFAULT) } else { Ok(total) };
             }
-            v.truncate(OP_BYTES + n);
+            v.truncate(OP_BYTES.saturating_add(n));
             o.len = U32::new(n as u32);
             if let Some(head) = v.get_mut(..OP_BYTES) {
                 head.copy_from_slice(wire::bytes(&o));
@@ -279,8 +279,8 @@ impl Forwarded for Proxy {
                 .ok()
                 .filter(|&d| d <= n)
                 .ok_or(EIO)?;
-            total += done;
-            from.revert(n - done);
+            total = total.saturating_add(done);
+            from.revert(n.saturating_sub(done));
             let is_over = match self.kind.is_stream() {
                 true if a.cancelled || signal_pending() => true,
                 true => done < n && (done == 0 || file.flags() & flag::NONBLOCK != 0),

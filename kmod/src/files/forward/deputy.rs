@@ -151,7 +151,7 @@ impl Duties {
         let (empty, rest) = {
             let mut i = self.inner.lock();
             i.hasty = if ran == Ran::Again && hasty {
-                i.hasty + 1
+                i.hasty.saturating_add(1)
             } else {
                 0
             };

@@ -10,7 +10,8 @@
 
 use super::ahead::Received;
 use super::leftovers::Leftovers;
-use super::request::{again, exchange, frame, new_req, send_now, Answer, OnSignal, OP_BYTES};
+use super::request::{again, exchange, frame, new_req, send_now, Answer, OnSignal};
+use crate::base::bytes::joined;
 use crate::files::kinds;
 use crate::link::{self, rpc};
 use crate::linux::{POLLERR, POLLHUP};
@@ -245,9 +246,7 @@ impl Proxy {
     ) -> Result<Answer> {
         let req = new_req();
         o.req = U64::new(req);
-        let mut v = KVVec::with_capacity(OP_BYTES + data.len(), GFP_KERNEL)?;
-        v.extend_from_slice(wire::bytes(&o), GFP_KERNEL)?;
-        v.extend_from_slice(data, GFP_KERNEL)?;
+        let v = joined(&[wire::bytes(&o), data])?;
         self.asked(file, &o, exchange(self.home, req, v, on)?)
     }
 

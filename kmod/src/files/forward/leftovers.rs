@@ -158,6 +158,6 @@ pub(super) fn close(home: NodeId, id: u64) -> Result {
 pub fn await_homes() {
     let pid = u64::from(task::tgid());
     let are_closed =
-        || unconfirmed::next(Some((pid << 32) - 1)).is_none_or(|(key, _)| key >> 32 != pid);
+        || unconfirmed::next((pid << 32).checked_sub(1)).is_none_or(|(key, _)| key >> 32 != pid);
     let _ = unconfirmed::UNLOCKED.wait(Until::Kill, CLOSING_MS, are_closed);
 }

@@ -108,7 +108,7 @@ pub fn accept(
     if what == What::Socket && socket::needs_cgroup(&entry, &payload) {
         head.arg.set(Op::PERSONAL);
     }
-    let places = 1 + payload.len() / PIECE_BYTES;
+    let places = (payload.len() / PIECE_BYTES).saturating_add(1);
     let counted = [
         OPS.add_many(0, places)?,
         OPS_OF_GROUP.add_many(group_of(user), places)?,
@@ -392,14 +392,14 @@ impl Operation {
         match self.what {
             What::Read => {
                 let len = (h.len.get() as usize).min(self.kind.max_read_bytes());
-                let mut frame = KVVec::of_zeros(REPLY_BYTES + len)?;
+                let mut frame = KVVec::of_zeros(REPLY_BYTES.saturating_add(len))?;
                 let to = frame.get_mut(REPLY_BYTES..).ok_or(EINVAL)?;
                 let scratch = puppet.map(|p| p.scratch());
                 let n = self.kind.read(f, to, offset, scratch)?;
                 if let Some(memory) = f.tmpfs().filter(|_| how & Op::MAPS != 0 && n > 0) {
                     memory.page(u64::try_from(offset).map_err(|_| EINVAL)?)?;
                 }
-                frame.truncate(REPLY_BYTES + n);
+                frame.truncate(REPLY_BYTES.saturating_add(n));
                 Ok(Outcome {
                     result: n as i64,
                     frame,

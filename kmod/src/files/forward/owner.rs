@@ -61,7 +61,7 @@ pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64
     match command {
         F_GETSIG => Ok(s.signal.into()),
         _ if (s.owner, s.owner_type) == (copy.owner, copy.owner_type) => Ok(here),
-        F_GETOWN if s.owner_type == F_OWNER_PGRP => Ok(-i64::from(s.owner)),
+        F_GETOWN if s.owner_type == F_OWNER_PGRP => Ok(i64::from(s.owner).saturating_neg()),
         F_GETOWN => Ok(s.owner.into()),
         _ => task::user_write(arg, [s.owner_type, s.owner].as_bytes()).map(|()| 0),
     }

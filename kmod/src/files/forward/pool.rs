@@ -59,7 +59,7 @@ const FOR_THREAD: usize = 0;
 
 /// The line of a group of users.
 fn line_of(group: usize) -> usize {
-    FOR_THREAD + 1 + group
+    group.saturating_add(FOR_THREAD + 1)
 }
 
 #[pin_data]
@@ -192,13 +192,13 @@ pub fn push<F: FnOnce(Result<&Worker>) + Send + 'static>(place: Place, f: F) {
             return;
         }
         let (line, task) = i.admit(job, place);
-        i.pushed += 1;
+        i.pushed = i.pushed.saturating_add(1);
         let node = node.into_node((line, i.pushed), task);
         i.jobs.insert(node);
         if line != FOR_THREAD {
             return;
         }
-        i.waiting += 1;
+        i.waiting = i.waiting.saturating_add(1);
         let grow = i.waiting > i.idle && i.total < MAX_THREADS && !i.growing;
         i.growing |= grow;
         grow
@@ -223,13 +223,13 @@ impl Pool {
                     i.growing = false;
                     return;
                 }
-                i.idle += 1;
-                i.total += 1;
+                i.idle = i.idle.saturating_add(1);
+                i.total = i.total.saturating_add(1);
             }
             if let Err(e) = self.add() {
                 let mut i = self.inner.lock();
-                i.idle -= 1;
-                i.total -= 1;
+                i.idle = i.idle.saturating_sub(1);
+                i.total = i.total.saturating_sub(1);
                 i.growing = false;
                 drop(i);
                 pr_err!("files: cannot start a thread: {:?}\n", e);
@@ -280,13 +280,13 @@ impl Pool {
                 let task = first
                     .filter(|at| at.0 == FOR_THREAD)
                     .and_then(|at| i.jobs.remove(&at));
-                i.waiting -= usize::from(task.is_some());
+                i.waiting = i.waiting.saturating_sub(usize::from(task.is_some()));
                 let surplus = woken == Woken::Timeout && i.total > KEPT_THREADS;
                 if task.is_some() {
-                    i.idle -= 1;
+                    i.idle = i.idle.saturating_sub(1);
                 } else if i.closing || surplus {
-                    i.idle -= 1;
-                    i.total -= 1;
+                    i.idle = i.idle.saturating_sub(1);
+                    i.total = i.total.saturating_sub(1);
                     return;
                 }
                 (task, i.waiting > 0)
@@ -297,7 +297,8 @@ impl Pool {
                     self.wake.wake_one();
                 }
                 self.carry_out(task, &me);
-                self.inner.lock().idle += 1;
+                let mut i = self.inner.lock();
+                i.idle = i.idle.saturating_add(1);
             }
             me.settle();
         }

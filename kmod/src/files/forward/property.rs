@@ -74,13 +74,14 @@ fn list(file: &Held, to: &mut [u8]) -> Result<usize> {
     let found = file.property(Property::List, b"", &mut all)?;
     all.truncate(found);
     let names = all.split_inclusive(|&b| b == 0);
-    let mut bytes = 0;
+    let mut bytes = 0usize;
     for name in names.filter(|name| name.starts_with(b"user.")) {
+        let end = bytes.saturating_add(name.len());
         if !to.is_empty() {
-            let room = to.get_mut(bytes..bytes + name.len()).ok_or(ERANGE)?;
+            let room = to.get_mut(bytes..end).ok_or(ERANGE)?;
             room.copy_from_slice(name);
         }
-        bytes += name.len();
+        bytes = end;
     }
     Ok(bytes)
 }

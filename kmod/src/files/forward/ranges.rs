@@ -116,8 +116,11 @@ pub(super) fn place_lock(file: &Held, (whence, start, len): LockRange, lock: &mu
     let (first, last) = match len {
         _ if start < 0 => return Err(EINVAL),
         0 => (start, i64::MAX),
-        1.. => (start, start.checked_add(len - 1).ok_or(EOVERFLOW)?),
-        _ => (start + len, start - 1),
+        1.. => (
+            start,
+            start.saturating_sub(1).checked_add(len).ok_or(EOVERFLOW)?,
+        ),
+        _ => (start.saturating_add(len), start.saturating_sub(1)),
     };
     (lock.start, lock.end) = (I64::new(first), I64::new(last));
     if !lock.is_valid() {
@@ -192,13 +195,14 @@ pub(super) fn send(from: Place<'_>, to: Place<'_>, bytes: usize) -> Result<usize
         return copy(from, to, bytes);
     };
     output.written.store(true, Relaxed);
-    let mut total = 0;
+    let mut total = 0usize;
     while total < bytes && (total < UNBROKEN_BYTES || !signal_pending()) {
         let (start, target) = (at(from.1, total)?, at(to.1, total)?);
         let fill = |o: &mut Op| {
             o.arg.set(start as u64);
             o.offset.set(target);
-            o.len.set(UNBROKEN_BYTES.min(bytes - total) as u32);
+            o.len
+                .set(UNBROKEN_BYTES.min(bytes.saturating_sub(total)) as u32);
         };
         match output.ask(
             Some(to.0),
@@ -207,7 +211,7 @@ pub(super) fn send(from: Place<'_>, to: Place<'_>, bytes: usize) -> Result<usize
             &input.id.to_le_bytes(),
             What::Copy,
         ) {
-            Ok(a) if a.result > 0 => total += (a.result as usize).min(bytes - total),
+            Ok(a) if a.result > 0 => total = total.saturating_add(a.result as usize).min(bytes),
             Err(e) if total == 0 => return Err(e),
             _ => break,
         }
@@ -252,19 +256,19 @@ pub(super) fn answer(peer: NodeId, output: &Entry, o: &Op, data: &[u8]) -> Resul
 fn copy((input, from): Place<'_>, (output, to): Place<'_>, bytes: usize) -> Result<usize> {
     let bytes = bytes.min(MAX_COPY_BYTES);
     let mut buffer = KVVec::of_zeros(bytes.min(MAX_DATA_BYTES))?;
-    let mut total = 0;
+    let mut total = 0usize;
     let mut copy_pieces = || -> Result {
         while total < bytes && (total < UNBROKEN_BYTES || !signal_pending()) {
-            buffer.truncate(bytes - total);
+            buffer.truncate(bytes.saturating_sub(total));
             let got = input.read(&mut buffer, at(from, total)?)?;
             if got == 0 {
                 break;
             }
             let written = output.write(buffer.get(..got).ok_or(EIO)?, at(to, total)?, 0);
             let taken = written.unwrap_or(0);
-            total += taken;
+            total = total.saturating_add(taken);
             if taken < got && from < 0 {
-                input.seek(taken as i64 - got as i64, SEEK_CUR)?;
+                input.seek((taken as i64).saturating_sub_unsigned(got as u64), SEEK_CUR)?;
             }
             if written? < buffer.len() {
                 break;

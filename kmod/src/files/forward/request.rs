@@ -130,9 +130,10 @@ pub fn new_req() -> u64 {
 
 /// The frame of an operation with `room` bytes of zeros for its data.
 pub fn frame(o: &Op, room: usize) -> Result<KVVec<u8>> {
-    let mut v = KVVec::with_capacity(OP_BYTES + room, GFP_KERNEL)?;
+    let bytes = OP_BYTES.saturating_add(room);
+    let mut v = KVVec::with_capacity(bytes, GFP_KERNEL)?;
     v.extend_from_slice(wire::bytes(o), GFP_KERNEL)?;
-    v.pad_to(OP_BYTES + room)?;
+    v.pad_to(bytes)?;
     Ok(v)
 }
 

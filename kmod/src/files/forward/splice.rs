@@ -112,7 +112,7 @@ impl End {
 
     /// Writes bytes that have left their input. So it waits if another writer has taken the room.
     fn put(&self, data: &[u8]) -> Result<usize> {
-        let mut done = 0;
+        let mut done = 0usize;
         while let Some(rest @ [_, ..]) = data.get(done..) {
             match self.file.write(rest, Op::CURRENT, 0) {
                 Err(e) if (e == EAGAIN || e == ERESTARTSYS) && !fatal_signal_pending() => {
@@ -120,7 +120,7 @@ impl End {
                         task::sleep_ms(AGAIN_MS);
                     }
                 }
-                written => done += written?,
+                written => done = done.saturating_add(written?),
             }
         }
         Ok(done)
@@ -236,7 +236,7 @@ fn with_memory(pipe: &End, at: u64, count: u64, waits: bool) -> Result<usize> {
     if parts.iter().any(|part| (part[1] as i64) < 0) {
         return Err(EINVAL);
     }
-    let mut total = 0;
+    let mut total = 0usize;
     for &[address, bytes] in parts.iter().filter(|part| part[1] != 0) {
         let waits = waits && total == 0;
         let copy = || {
@@ -251,9 +251,9 @@ fn with_memory(pipe: &End, at: u64, count: u64, waits: bool) -> Result<usize> {
             pipe.take(&data)
         };
         match copy() {
-            Ok(done) if done as u64 == bytes => total += done,
+            Ok(done) if done as u64 == bytes => total = total.saturating_add(done),
             Err(e) if total == 0 => return Err(e),
-            done => return Ok(total + done.unwrap_or(0)),
+            done => return Ok(total.saturating_add(done.unwrap_or(0))),
         }
     }
     Ok(total)

@@ -53,7 +53,7 @@ impl Typed {
         Ok(Self {
             file,
             least: settings[VMIN_AT].into(),
-            pause_ms: u64::from(settings[VTIME_AT]) * 100,
+            pause_ms: u64::from(settings[VTIME_AT]).saturating_mul(100),
         })
     }
 
@@ -67,7 +67,7 @@ impl Typed {
     /// # Errors
     /// `ERESTARTSYS`; those of ioctl(2).
     pub fn next_bytes(&self, done: u64) -> Result<u64> {
-        let end_ns = task::now_ns() + self.pause_ms * NS_PER_MS;
+        let end_ns = task::now_ns().saturating_add(self.pause_ms.saturating_mul(NS_PER_MS));
         let most = match self.least {
             ..=PIECE_BYTES => u64::MAX,
             _ => PIECE_BYTES.saturating_sub(done),

@@ -5,6 +5,7 @@
 
 use super::guest::Proxy;
 use super::request::OnSignal;
+use crate::base::bytes::joined;
 use crate::process::processes;
 use crate::proto::file::request::{Caller, Request, Watch};
 use crate::proto::file::{FileKind, Op};
@@ -38,9 +39,7 @@ pub fn change(peer: NodeId, o: &Op, file: &Held, path: &[u8]) -> Result<i64> {
         let call = if path.is_empty() {
             Syscall::new(nr::INOTIFY_RM_WATCH, &[fd.into(), r.mask_or_watch])
         } else {
-            let mut text = KVec::with_capacity(path.len() + 1, GFP_KERNEL)?;
-            text.extend_from_slice(path, GFP_KERNEL)?;
-            text.push(0, GFP_KERNEL)?;
+            let text = joined(&[path, b"\0"])?;
             let add = Syscall::new(nr::INOTIFY_ADD_WATCH, &[fd.into(), s, r.mask_or_watch]);
             add.with(s, text)
         };

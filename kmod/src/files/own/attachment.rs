@@ -43,7 +43,7 @@ impl Drop for Attaching {
 pub fn memory_in(kind: u32, state: &[u8]) -> Option<Object> {
     let before = match OwnKind::from_u32(kind)? {
         OwnKind::Segment => 0,
-        OwnKind::Attachment => size_of::<ClusterMemoryState>() + size_of::<[u32; 2]>(),
+        OwnKind::Attachment => const { size_of::<ClusterMemoryState>() + size_of::<[u32; 2]>() },
         _ => return None,
     };
     let memory: SegmentState = state_in(state.get(before..)?).ok()?;

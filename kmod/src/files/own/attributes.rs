@@ -73,7 +73,8 @@ impl Attributes {
     /// `E2BIG`, `ENOMEM`.
     pub fn add(&mut self, number: u32, kind: AttributeKind, parts: &[&[u8]]) -> Result {
         let value: KVVec<u8> = joined(parts)?;
-        self.bytes += size_of::<(Attribute, KVVec<u8>)>() + value.len();
+        let more = size_of::<(Attribute, KVVec<u8>)>().saturating_add(value.len());
+        self.bytes = self.bytes.saturating_add(more);
         if self.bytes > MAX_BYTES {
             return Err(E2BIG);
         }

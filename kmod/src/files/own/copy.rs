@@ -8,7 +8,7 @@ use crate::files::forward::guest::Proxy;
 use crate::image::CopyState;
 use crate::proto::file::{SetAttr, MAX_PATH_BYTES};
 use crate::sys::fs::file::Held;
-use crate::sys::mm::PAGE;
+use crate::sys::mm::{pages_at, PAGE};
 use crate::sys::prelude::*;
 use zerocopy::little_endian::{I64, U32};
 
@@ -55,7 +55,7 @@ impl Kind for SealedCopy {
         // Pages of zeros stay holes, which need no memory.
         for (k, page) in data.chunks(PAGE).enumerate() {
             if page.iter().any(|b| *b != 0) {
-                Memory.fill(end, None, offset.saturating_add((k * PAGE) as u64), page)?;
+                Memory.fill(end, None, pages_at(offset, k)?.end, page)?;
             }
         }
         Ok(())

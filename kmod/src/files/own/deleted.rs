@@ -55,14 +55,17 @@ fn parent(path: &[u8]) -> &[u8] {
 #[inline(never)]
 fn change(puppet: &Puppet, number: u64, path: &[u8], argument: u32) -> Result {
     let (s, above) = (puppet.scratch(), parent(path));
-    let name = joined(&[path.get(above.len() + 1..).ok_or(EBADMSG)?, b"\0"])?;
+    let name = joined(&[
+        path.get(above.len().saturating_add(1)..).ok_or(EBADMSG)?,
+        b"\0",
+    ])?;
     let how = [
         u64::from(flag::PATH | flag::DIRECTORY),
         0,
         RESOLVE_NO_SYMLINKS,
     ];
     let bytes = size_of_val(&how) as u64;
-    let open = Syscall::new(nr::OPENAT2, &[0, s + bytes, s, bytes]);
+    let open = Syscall::new(nr::OPENAT2, &[0, puppet.scratch_at(bytes), s, bytes]);
     let fd = puppet.call(open.with(s, joined(&[how.as_bytes(), above, b"/\0"])?))?;
     let done = puppet.call(Syscall::new(number, &[fd, s, argument.into()]).with(s, name));
     puppet.ask(move || Held::remove(fd as u32).map(drop))?;
@@ -88,20 +91,20 @@ fn restore(directory: &Held, a: &Attr) {
 fn create_at(puppet: &Puppet, path: &[u8], [flags, mode]: [u32; 2]) -> Result<Held> {
     let call = |number, path: &[u8], argument| change(puppet, number, path, argument);
     // The last one of the first `missing` is created next.
-    let (mut missing, mut made) = (1, 0);
+    let (mut missing, mut made) = (1usize, 0usize);
     let upwards =
         || core::iter::successors(Some(path), |p| Some(parent(p)).filter(|p| !p.is_empty()));
     let mut open = || {
-        while missing > 0 {
+        while let Some(below) = missing.checked_sub(1) {
             // Nobody else may put something into it, which would keep it there.
             let mode = if missing == 1 {
                 mode & 0o1755 | 0o400
             } else {
                 0o700
             };
-            match call(nr::MKDIRAT, upwards().nth(missing - 1).ok_or(ENOENT)?, mode) {
-                Ok(()) => (missing, made) = (missing - 1, made + 1),
-                Err(e) if e == ENOENT && made == 0 => missing += 1,
+            match call(nr::MKDIRAT, upwards().nth(below).ok_or(ENOENT)?, mode) {
+                Ok(()) => (missing, made) = (below, made.saturating_add(1)),
+                Err(e) if e == ENOENT && made == 0 => missing = missing.saturating_add(1),
                 Err(e) => return Err(e),
             }
         }

@@ -75,7 +75,7 @@ impl Descriptors {
             if (owner, this) != (pid, inode) {
                 break;
             }
-            from = fd + 1;
+            from = fd.checked_add(1)?;
             let file = self.all.get(&(pid, fd))?;
             match found {
                 _ if !is_it(file) => {}
@@ -105,7 +105,7 @@ pub fn entries_of(
     let text = epoll.text(MAX_TEXT_BYTES)?;
     let mut entries = KVVec::new();
     let mut last = (0, 0);
-    let (mut same, mut closed) = (0, 0);
+    let (mut same, mut closed) = (0u32, 0usize);
     for w in fdinfo::epoll_entries(&text) {
         let w = w.ok_or(EOPNOTSUPP)?;
         let inode = Inode {
@@ -122,7 +122,7 @@ pub fn entries_of(
             let file = descriptors.all.get(&(pid, w.fd)).filter(|f| is_same(f))?;
             Some((pid, epoll, file, w.fd))
         });
-        closed += usize::from(found.is_none());
+        closed = closed.saturating_add(usize::from(found.is_none()));
         if closed > MAX_CLOSED {
             return Err(EOPNOTSUPP);
         }
@@ -135,7 +135,11 @@ pub fn entries_of(
         });
         let (pid, epoll, file, fd) = found.ok_or(EOPNOTSUPP)?;
         let file = file.identity();
-        same = if file == last.0 { same + 1 } else { 1 };
+        same = if file == last.0 {
+            same.saturating_add(1)
+        } else {
+            1
+        };
         last = (file, w.fd);
         let entry = EpollEntry {
             pid,

@@ -21,7 +21,7 @@ impl Kind for Event {
     fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
         let state: EventState = state_in(state)?;
         let first = state.count.min(u32::MAX.into());
-        let rest = state.count - first;
+        let rest = state.count.saturating_sub(first);
         let fd = by
             .puppet
             .call(Syscall::new(nr::EVENTFD2, &[first, state.semaphore & 1]))?;

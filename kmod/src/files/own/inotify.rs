@@ -74,7 +74,7 @@ pub fn watcher_state(
     let tops = tops_of(tid, devices)?;
     let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
     let mut watches = KVVec::<u8>::new();
-    let (mut from, mut count) = (1, 0);
+    let (mut from, mut count) = (1, 0u32);
     while inotify.watch(from, None, &mut path).is_some() {
         // The mounts of a session come last, and its user may not be allowed to take another way.
         let named = tops.iter().rev().find_map(|top| {
@@ -94,14 +94,14 @@ pub fn watcher_state(
         watches.extend_from_slice(watch.as_bytes(), GFP_KERNEL)?;
         watches.extend_from_slice(name, GFP_KERNEL)?;
         from = watch.wd.saturating_add(1);
-        count += 1;
+        count = count.saturating_add(1);
     }
     // After the watches, so that the program hears of one that ends meanwhile.
     let events = match inotify.events(MAX_STATE_BYTES) {
         Err(e) if e == E2BIG => return Ok(None),
         events => events?,
     };
-    if watches.len() + events.len() > MAX_STATE_BYTES {
+    if watches.len().saturating_add(events.len()) > MAX_STATE_BYTES {
         return Ok(None);
     }
     let head = InotifyState {

@@ -17,7 +17,7 @@ pub(super) struct Listener;
 
 /// The path in the state of such a socket. It is empty for an abstract name.
 pub(super) fn name_in(state: &[u8]) -> &[u8] {
-    let at = size_of::<SocketEnd>() + core::mem::offset_of!(ListenerState, name);
+    let at = const { size_of::<SocketEnd>() + core::mem::offset_of!(ListenerState, name) };
     let name = state.get(at..).unwrap_or_default();
     name.split(|b| *b == 0).next().unwrap_or_default()
 }

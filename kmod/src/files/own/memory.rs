@@ -45,7 +45,7 @@ fn pass_data(file: &Held, bytes: i64, part: Part<'_>) -> Result {
             Err(e) if e == ENXIO => break,
             at => at?,
         };
-        let wanted = ((file.seek(at, SEEK_HOLE)? - at) as usize).min(PART_BYTES);
+        let wanted = (file.seek(at, SEEK_HOLE)?.saturating_sub(at) as usize).min(PART_BYTES);
         let n = file.read(buffer.get_mut(..wanted).unwrap_or_default(), at)?;
         if n == 0 {
             return Err(EOPNOTSUPP);
@@ -55,7 +55,7 @@ fn pass_data(file: &Held, bytes: i64, part: Part<'_>) -> Result {
         if n < PART_BYTES || data.iter().any(|b| *b != 0) {
             part(at as u64, data)?;
         }
-        at += n as i64;
+        at = at.checked_add(n as i64).ok_or(EOVERFLOW)?;
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use crate::sys::fs::file::{user_read, Held};
 use crate::sys::mm::PAGE;
 use crate::sys::nr;
 use crate::sys::prelude::*;
+use zerocopy::IntoBytes;
 
 /// Number of bytes in one record.
 const PART_BYTES: usize = 256 * 1024;
@@ -27,7 +28,7 @@ fn add_buffer(write: &Held, shape: u32, data: &[u8]) -> Result {
     };
     let (mut page, from) = (KVec::of_zeros(PAGE)?, buffer.offset as usize);
     let place = page
-        .get_mut(from..from + data.len())
+        .get_mut(from..from.saturating_add(data.len()))
         .filter(|place| !place.is_empty());
     place.ok_or(EBADMSG)?.copy_from_slice(data);
     write.write(&page, -1, 0)?;
@@ -65,13 +66,11 @@ impl Kind for Pipe {
         let puppet = by.puppet;
         let s = puppet.scratch();
         puppet.call(Syscall::new(nr::PIPE2, &[s, 0]))?;
-        let fds = puppet.ask(move || {
-            let mut fds = [0; 8];
-            user_read(&mut fds, s)?;
+        let [read, write] = puppet.ask(move || {
+            let mut fds = [0u32; 2];
+            user_read(fds.as_mut_bytes(), s)?;
             Ok(fds)
         })?;
-        let fd = |k: usize| fds.get(k..k + 4).and_then(|b| b.try_into().ok());
-        let [read, write] = [0, 4].map(|k| fd(k).map_or(u32::MAX, u32::from_le_bytes));
         // A user may have less than the capacity that a pipe had elsewhere. It must have room for the contents, or writing
         // to it would wait.
         let resize = Syscall::new(nr::FCNTL, &[read.into(), F_SETPIPE_SZ, bytes]);

@@ -31,7 +31,8 @@ pub(super) struct Queue;
 pub fn queue_state(file: &Held) -> Result<KVec<u8>> {
     let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
     let (facts, n) = file.look(None, &mut path)?;
-    path.truncate(n.saturating_sub(facts.unlinked as usize * b" (deleted)".len()));
+    let mark = (facts.unlinked as usize).saturating_mul(b" (deleted)".len());
+    path.truncate(n.saturating_sub(mark));
     let name = path.rsplit(|b| *b == b'/').next().unwrap_or_default();
     let head = QueueState {
         flags: facts.flags & flag::CARRIED,
@@ -58,7 +59,7 @@ fn open(puppet: &Arc<Puppet>, head: &QueueState, name: &[u8]) -> Result<Held> {
         flag::NEW | flag::READ_WRITE | flag::NONBLOCK,
     );
     let arguments = [
-        s + size_of_val(&limits) as u64,
+        puppet.scratch_at(size_of_val(&limits) as u64),
         flags.into(),
         (head.mode & 0o600).into(),
         s,
@@ -66,7 +67,8 @@ fn open(puppet: &Arc<Puppet>, head: &QueueState, name: &[u8]) -> Result<Held> {
     let data = joined(&[limits.as_bytes(), name, b"\0"])?;
     // A process may have lowered its limit since it created the queue.
     let limit = puppet.ask(|| {
-        let limit = Caller::new()?.process_state().rlim[RLIMIT_MSGQUEUE as usize];
+        const PLACE: usize = RLIMIT_MSGQUEUE as usize;
+        let limit = Caller::new()?.process_state().rlim[PLACE];
         task::set_rlimit(RLIMIT_MSGQUEUE, limit.map(|bytes| bytes.max(USUAL_LIMIT)));
         Ok(limit)
     })?;

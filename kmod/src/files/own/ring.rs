@@ -30,7 +30,7 @@ impl Kind for Ring {
                 if page.iter().any(|b| *b != 0) {
                     part(offset, &page)?;
                 }
-                offset += PAGE as u64;
+                offset = offset.checked_add(PAGE as u64).ok_or(EOVERFLOW)?;
             }
         }
         Ok(())

@@ -54,8 +54,8 @@ pub(super) fn attach(puppet: &Arc<Puppet>, id: u32, only_reads: bool) -> Result<
 fn describe(puppet: &Arc<Puppet>, s: &SegmentState) -> Result<Held> {
     let mut description = KVec::of_zeros(DESCRIPTION_BYTES)?;
     for (at, n) in [(4, s.uid), (8, s.gid), (20, s.mode & 0o777)] {
-        let field = description.get_mut(at..at + 4).ok_or(EINVAL)?;
-        field.copy_from_slice(&n.to_le_bytes());
+        let field = description.get_mut(at..).and_then(<[u8]>::first_chunk_mut);
+        *field.ok_or(EINVAL)? = n.to_le_bytes();
     }
     // Its mode may forbid what is needed here, so it comes last.
     let file = attach(puppet, s.id, false)?;

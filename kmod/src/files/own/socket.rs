@@ -52,7 +52,7 @@ impl Kind for Socket {
         } else {
             second.kind
         };
-        let names = state.get(2 * size_of::<SocketEnd>()..).unwrap_or_default();
+        let names = state.get(size_of::<[SocketEnd; 2]>()..).unwrap_or_default();
         let names = match names.is_empty() {
             true => FromZeros::new_zeroed(),
             false => <[SocketName; 2]>::read_from_bytes(names).map_err(|_| EBADMSG)?,

@@ -88,9 +88,15 @@ fn add_ticks(file: &Held, mut more: u64, scratch: u64) -> Result {
 /// How long a timer still has to run, and how many of its periods have ended since it was looked at.
 fn rest(t: &TimerState, now: u64) -> (u64, u64) {
     match now.checked_sub(t.expires_ns) {
-        None => (t.expires_ns - now, 0),
-        Some(late) => match late.checked_div(t.interval_ns) {
-            Some(periods) => (t.interval_ns - late % t.interval_ns, periods + 1),
+        None => (t.expires_ns.saturating_sub(now), 0),
+        Some(late) => match late
+            .checked_div(t.interval_ns)
+            .zip(late.checked_rem(t.interval_ns))
+        {
+            Some((periods, begun)) => (
+                t.interval_ns.saturating_sub(begun),
+                periods.saturating_add(1),
+            ),
             // It expires at once.
             None => (1, 0),
         },

@@ -61,7 +61,7 @@ impl Unseen {
     }
 
     fn add(&mut self, text: &[u8]) -> Result {
-        if self.text.len() + text.len() > MAX_UNSEEN_BYTES {
+        if self.text.len().saturating_add(text.len()) > MAX_UNSEEN_BYTES {
             self.drop_first(self.text.len().saturating_sub(MAX_UNSEEN_BYTES / 2));
         }
         Ok(self.text.extend_from_slice(text, GFP_KERNEL)?)
@@ -70,12 +70,12 @@ impl Unseen {
     fn drop_first(&mut self, bytes: usize) {
         let bytes = bytes.min(self.text.len());
         self.text.copy_within(bytes.., 0);
-        self.text.truncate(self.text.len() - bytes);
+        self.text.truncate(self.text.len().saturating_sub(bytes));
         self.at.shown = self.at.shown.wrapping_add(bytes as u64);
     }
 
     fn watch(&mut self) {
-        self.watched_until_ns = task::now_ns() + WATCHES_NS;
+        self.watched_until_ns = task::now_ns().saturating_add(WATCHES_NS);
     }
 
     /// Whether there is a viewer that has yet to fetch more than so many bytes.
@@ -100,7 +100,8 @@ pub fn list(uid: u32) -> Result<KVVec<u8>> {
     let mut all = KVVec::new();
     for (_, r) in relays::all() {
         let one = [r.leader, r.device().uid, r.is_kept().into()];
-        if r.admits(uid) && r.has_session() && all.len() + size_of_val(&one) <= MAX_VALUE_BYTES {
+        let fits = all.len().saturating_add(size_of_val(&one)) <= MAX_VALUE_BYTES;
+        if r.admits(uid) && r.has_session() && fits {
             all.extend_from_slice(one.as_bytes(), GFP_KERNEL)?;
         }
     }

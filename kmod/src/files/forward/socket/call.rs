@@ -150,7 +150,9 @@ impl Remote<'_> {
                 put(put(&mut to.data, ahead)?, data)?;
             }
             to.head = *a;
-            to.head.data_bytes.set((ahead.len() + data.len()) as u32);
+            to.head
+                .data_bytes
+                .set(ahead.len().saturating_add(data.len()) as u32);
             proxy.ahead.keep(offer, a.pieces);
             let facts = &mut to.head.facts;
             facts.peer_pid = proxy.home.known_elsewhere(facts.peer_pid.get()).into();

@@ -101,7 +101,10 @@ impl Serving<'_> {
         let s = self.socket;
         self.describe(self.file, s);
         if self.flags == 0 {
-            let errno = s.take_error().err().map_or(0, |e| -e.to_errno());
+            let errno = s
+                .take_error()
+                .err()
+                .map_or(0, |e| e.to_errno().saturating_neg());
             self.out.head.facts.error.set(errno);
             return 0;
         }
@@ -183,7 +186,7 @@ impl Serving<'_> {
             return Ok(0);
         }
         let has_ended = self.socket.is_shut_down() || self.socket.has_error();
-        let all = KVVec::of_zeros(skipped + self.out.data.len())?;
+        let all = KVVec::of_zeros(skipped.saturating_add(self.out.data.len()))?;
         let piece = core::mem::replace(&mut self.out.data, all);
         let result = self.receive();
         let all = core::mem::replace(&mut self.out.data, piece);
@@ -275,7 +278,8 @@ impl Serving<'_> {
     /// TCP and UDP read and write an option only in the memory of a process. Its length follows after it.
     fn get_option(&mut self, value: &[u8]) -> Result<usize> {
         let (s, at) = (self.socket, self.lay_out(value)?);
-        let (length_at, mut bytes) = (at + MAX_CONTROL_BYTES as u64, self.out.data.len() as u32);
+        let length_at = at.checked_add(MAX_CONTROL_BYTES as u64).ok_or(EFAULT)?;
+        let mut bytes = self.out.data.len() as u32;
         user_write(length_at, bytes.as_bytes())?;
         let result = s.get_option(self.flags, self.option, [at, length_at]);
         user_read(bytes.as_mut_bytes(), length_at)?;
@@ -302,7 +306,8 @@ impl Serving<'_> {
         let at = self.lay_out(value)?;
         if self.option == abi::SIOCGIFCONF && value.get(8) == Some(&1) {
             let room = self.out.data.len().saturating_sub(IFCONF_BYTES);
-            user_write(at, [room as u64, at + IFCONF_BYTES as u64].as_bytes())?;
+            let list_at = at.checked_add(IFCONF_BYTES as u64).ok_or(EFAULT)?;
+            user_write(at, [room as u64, list_at].as_bytes())?;
         }
         let result = self.file.ioctl(self.option, at).map(|n| n as usize);
         self.read_back(at, self.out.data.len() as u32).and(result)

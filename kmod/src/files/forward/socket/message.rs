@@ -62,7 +62,7 @@ impl Remote<'_> {
             passed::take(&mut control, &mut files, Held::to_pass)?;
         }
         loop {
-            data.truncate(length - *done);
+            data.truncate(length.saturating_sub(*done));
             let taken = m.data.take(&mut data);
             if taken < data.len() {
                 m.data.revert(taken);
@@ -74,7 +74,7 @@ impl Remote<'_> {
                 m.flags &= !MSG_FASTOPEN;
             }
             let mut call = Call::with(m.flags & !(abi::MSG_SPLICE_PAGES | abi::MSG_ZEROCOPY));
-            if taken < length - *done {
+            if taken < length.saturating_sub(*done) {
                 call.flags = (call.flags | abi::MSG_MORE) & !abi::MSG_EOR;
             }
             (call.name, call.control, call.data, call.files) = (m.name, &control, &data, &files);
@@ -88,7 +88,7 @@ impl Remote<'_> {
                 continue;
             }
             if sent != Err(EAGAIN) {
-                *done += sent?;
+                *done = done.saturating_add(sent?);
                 if *done >= length || !is_stream {
                     return Ok(());
                 }
@@ -144,7 +144,7 @@ impl Remote<'_> {
                 call.data = &before;
             }
             call.option = (waits && timeout >= Timeout::of_ms(PATIENT_MS)).into();
-            got.data.truncate(length - *done);
+            got.data.truncate(length.saturating_sub(*done));
             let result = self.call(SocketOp::Receive, &call, &mut got);
             let is_empty = result == Ok(0) || result == Err(EAGAIN);
             if wants_data && reads_stream && is_empty && s.has_error() {
@@ -173,7 +173,7 @@ impl Remote<'_> {
                 return Err(EFAULT);
             }
             m.set_name(name);
-            *done += bytes;
+            *done = done.saturating_add(bytes);
             urgent = POLLPRI;
             // A caller that gets less than it has asked for may believe that there is no more, and wait for an edge.
             let is_full = bytes == MAX_MESSAGE_BYTES && control.is_empty();

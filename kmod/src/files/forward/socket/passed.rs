@@ -45,10 +45,10 @@ pub(super) fn take(
 /// Gives this task a descriptor of each file, and enters them in the control messages. Gives none if there is an error.
 pub(super) fn install(control: &mut [u8], files: &[Held], cloexec: bool) -> Result {
     check(control)?;
-    let mut done = 0;
+    let mut done = 0usize;
     let installed = descriptors(control).try_for_each(|fd| {
         fd.set(files.get(done).ok_or(EINVAL)?.clone().install(cloexec)?);
-        done += 1;
+        done = done.saturating_add(1);
         Ok(())
     });
     installed.inspect_err(|_| close(control, done))

@@ -45,7 +45,7 @@ fn with_value((level, option): (u32, u32), data: &[u8]) -> Call<'_> {
 /// `value` is a `struct sock_fprog` of the caller.
 fn set_filter(socket: Remote<'_>, value: &[u8]) -> Result<usize> {
     let [count, at] = <[u64; 2]>::read_from_bytes(value).or(Err(EINVAL))?;
-    let bytes = usize::from(count as u16) * INSTRUCTION_BYTES;
+    let bytes = usize::from(count as u16).saturating_mul(INSTRUCTION_BYTES);
     // The home refuses an empty program in the same way.
     let bytes = if at == 0 || bytes > MAX_FILTER_BYTES {
         0
@@ -70,14 +70,15 @@ fn list_interfaces(socket: Remote<'_>, at: u64) -> Result<usize> {
     let room = wanted.min(MAX_CONTROL_BYTES - IFCONF_BYTES);
     head = [room as u64, u64::from(to != 0)];
     let call = with_value((0, abi::SIOCGIFCONF), head.as_bytes());
-    let mut got = Returned::new(IFCONF_BYTES + room, 0)?;
+    let mut got = Returned::new(IFCONF_BYTES.saturating_add(room), 0)?;
     socket.call(SocketOp::Ioctl, &call, &mut got)?;
     let [.., value] = got.parts();
     let ([length, ..], list) = <[u32; 4]>::read_from_prefix(value).or(Err(EIO))?;
     if to != 0 {
         let list = list.get(..length as usize).ok_or(EIO)?;
         // The caller would take a part of the list for all of it.
-        if (room + 1..=wanted).contains(&(list.len() + abi::SSI_IFREQ_BYTES)) {
+        let with_next = list.len().saturating_add(abi::SSI_IFREQ_BYTES);
+        if room < with_next && with_next <= wanted {
             return Err(ENOBUFS);
         }
         user_write(to, list)?;
@@ -116,7 +117,10 @@ impl ForwardedSocket for Proxy {
     fn accept(&self, s: &ProxySocket, new: Blank<'_>, nonblocking: bool) -> Result<usize> {
         let mut timeout = s.receive_timeout(nonblocking);
         let mut got = Returned::new(size_of::<Attr>(), 0)?;
-        let call = Call::with(u32::from(timeout.is_over()) * abi::MSG_DONTWAIT);
+        let call = Call::with(match timeout.is_over() {
+            true => abi::MSG_DONTWAIT,
+            false => 0,
+        });
         while let Err(e) = Remote(self, s).call(SocketOp::Accept, &call, &mut got) {
             if e != EAGAIN || timeout.is_over() {
                 return Err(e);
@@ -201,7 +205,7 @@ impl ForwardedSocket for Proxy {
         let (mut value, mut got) = (KVVec::of_zeros(room)?, Returned::new(asked, 0)?);
         if user_read(&mut value, value_at).is_err() {
             // The memory only has to be as long as the answer.
-            value.truncate(PAGE_SIZE - value_at as usize % PAGE_SIZE);
+            value.truncate(PAGE_SIZE.saturating_sub(value_at as usize % PAGE_SIZE));
             user_read(&mut value, value_at)?;
         }
         let result = Remote(self, s).call(SocketOp::Get, &with_value(option, &value), &mut got)?;
@@ -230,7 +234,7 @@ impl ForwardedSocket for Proxy {
     }
 
     fn keep_error(&self, s: &ProxySocket, error: Error) {
-        let errno = -error.to_errno();
+        let errno = error.to_errno().saturating_neg();
         if !matches!(self.plain(s, SocketOp::Look, errno as u32), Ok(1..)) {
             s.error().store(errno, Relaxed);
         }
