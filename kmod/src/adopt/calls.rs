@@ -8,7 +8,7 @@ use crate::base::params::{drops, Carried};
 use crate::image::{reg, Mapping, PosixTimer, Thread, AMX_DATA};
 use crate::linux::PR_SET_CHILD_SUBREAPER;
 use crate::proto::remote::{is_io_priority, Scheduling};
-use crate::puppet::{Expect, Puppet, Syscall};
+use crate::puppet::{Expect, Puppet, Syscall, STACK_BYTES};
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::probe::pids::Choice;
@@ -47,7 +47,7 @@ pub(super) fn of_process(
         // Otherwise the locks would end. The files are closed when it gets its own.
         push(Syscall::new(nr::CLOSE_RANGE, &[0, u64::from(u32::MAX), 0]))?;
     }
-    let auxv = s + 512;
+    let auxv = leader.scratch_at(512);
     let map = joined(&[
         st.mm.as_bytes(),
         &auxv.to_le_bytes(),
@@ -55,11 +55,11 @@ pub(super) fn of_process(
         // `name_program` has already set the program.
         &u32::MAX.to_le_bytes(),
         &[0; 408],
-        &p.auxv.as_bytes()[..8 * 50],
+        p.auxv[..50].as_bytes(),
     ])?;
     push(Syscall::new(nr::PRCTL, &[pr::SET_MM, pr::SET_MM_MAP, s, 104, 0]).with(s, map))?;
     for (m, _) in &p.mappings {
-        let len = m.end - m.start;
+        let len = m.bytes();
         for (flag, advice) in Mapping::ADVICE {
             if m.flags & flag != 0 {
                 push(Syscall::new(nr::MADVISE, &[m.start, len, advice]))?;
@@ -146,7 +146,7 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
             }
             _ => (t.clock, t.expires_ns),
         };
-        let create = Syscall::new(nr::TIMER_CREATE, &[clock.into(), s, s + 64]);
+        let create = Syscall::new(nr::TIMER_CREATE, &[clock.into(), s, leader.scratch_at(64)]);
         push(create.with(s, event))?;
         if t.is_armed != 0 {
             let times = [t.interval_ns, expires_ns].map(|ns| [ns / NS, ns % NS]);
@@ -162,11 +162,11 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
 /// Finds out which functions this kernel uses in restart blocks: the puppet sleeps in each system call that has one,
 /// and is interrupted.
 pub(super) fn learn_restarts(leader: &Arc<Puppet>) -> Result {
-    let s = leader.scratch();
+    let (s, time) = (leader.scratch(), leader.scratch_at(16));
     let kinds: [(u32, u64, [u64; 4]); 3] = [
-        (1, nr::NANOSLEEP, [s + 16, 0, 0, 0]),
+        (1, nr::NANOSLEEP, [time, 0, 0, 0]),
         (2, nr::POLL, [0, 0, 30_000, 0]),
-        (3, nr::FUTEX, [s, 128, 0, s + 16]),
+        (3, nr::FUTEX, [s, 128, 0, time]),
     ];
     for (kind, number, args) in kinds {
         if task::restart_known(kind) {
@@ -206,18 +206,17 @@ pub(super) fn start_thread(
 ) -> Result {
     const FLAGS: u64 = 0x100 | 0x200 | 0x400 | 0x800 | 0x1_0000 | 0x4_0000;
     let s = leader.scratch();
-    let stack = q.scratch();
     let args: [u64; 11] = [
         FLAGS,
         0,
         0,
         0,
         0,
-        stack,
-        q.stack() - stack,
+        q.scratch(),
+        STACK_BYTES,
         0,
-        s + 128,
-        1 + u64::from(inner.is_some()),
+        leader.scratch_at(128),
+        if inner.is_some() { 2 } else { 1 },
         0,
     ];
     let ids = [inner.unwrap_or(q.tid), q.tid];
@@ -272,7 +271,6 @@ pub(super) fn of_thread(
     q: &Puppet,
     affinity: Option<&[u8]>,
 ) -> Result<KVec<Syscall>> {
-    let s = q.scratch();
     let st = &t.state;
     let mut c = KVec::new();
     let mut push = |call: Syscall| -> Result { Ok(c.push(call, GFP_KERNEL)?) };
@@ -297,31 +295,31 @@ pub(super) fn of_thread(
     }
 
     // struct rt_sigframe: return address, ucontext, siginfo; then the extended state.
-    let frame = s + 64;
-    let fpstate = s + 1024;
+    let frame = q.scratch_at(64);
+    let fpstate = q.scratch_at(1024);
     let mut f: KVec<u8> = KVec::new();
     f.resize(1024 - 64, 0, GFP_KERNEL)?;
     let mut put = |at: usize, v: u64| {
-        if let Some(b) = f.get_mut(at..at + 8) {
-            b.copy_from_slice(&v.to_le_bytes());
+        if let Some(b) = f.get_mut(at..).and_then(|b| b.first_chunk_mut()) {
+            *b = v.to_le_bytes();
         }
     };
-    let uc = 8;
-    put(uc, 1 | 2 | 4);
-    put(uc + 16, st.sas_sp);
-    put(uc + 24, u64::from(st.sas_flags));
-    put(uc + 32, st.sas_size);
-    let mc = uc + 40;
-    put(mc + 8 * 13, 0);
-    put(mc + 8 * 15, q.stack());
-    put(mc + 8 * 16, q.park_ip());
-    put(mc + 8 * 17, 0x202);
-    put(mc + 8 * 18, 0x33 | 0x2b << 48);
+    const UC: usize = 8;
+    put(UC, 1 | 2 | 4);
+    put(UC + 16, st.sas_sp);
+    put(UC + 24, u64::from(st.sas_flags));
+    put(UC + 32, st.sas_size);
+    const MC: usize = UC + 40;
+    put(MC + 8 * 13, 0);
+    put(MC + 8 * 15, q.stack());
+    put(MC + 8 * 16, q.park_ip());
+    put(MC + 8 * 17, 0x202);
+    put(MC + 8 * 18, 0x33 | 0x2b << 48);
     put(
-        mc + 8 * 23,
+        MC + 8 * 23,
         if drops(Carried::Xstate) { 0 } else { fpstate },
     );
-    put(mc + 8 * 32, !0);
+    put(MC + 8 * 32, !0);
 
     let mut x = task::xstate_for_frame(xstate)?;
     // The bytes that are reserved for software contain a magic number, sizes and features.
@@ -331,7 +329,7 @@ pub(super) fn of_thread(
     let size = x.len() as u32;
     let sw: KVec<u8> = joined(&[
         &0x4650_5853u32.to_le_bytes(),
-        &(size + 4).to_le_bytes(),
+        &size.checked_add(4).ok_or(EBADMSG)?.to_le_bytes(),
         &features.to_le_bytes(),
         &size.to_le_bytes(),
         &[0; 28],
@@ -342,7 +340,7 @@ pub(super) fn of_thread(
     let mut call = Syscall::new(nr::RT_SIGRETURN, &[])
         .with(frame, all)
         .expecting(Expect::Exactly(0));
-    call.stack = frame + 8;
+    call.stack = q.scratch_at(64 + 8);
     push(call)?;
     Ok(c)
 }

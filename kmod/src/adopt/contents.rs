@@ -110,7 +110,7 @@ impl Requests {
             if data.is_empty() {
                 return Ok(());
             }
-            next = offset + data.len() as u64;
+            next = offset.checked_add(data.len() as u64).ok_or(EBADMSG)?;
             self.ask(number, next)?;
             part(offset, data)?;
         }

@@ -19,7 +19,8 @@ use zerocopy::IntoBytes;
 /// A number for a temporary process, which the node does not give to others.
 pub(super) fn temporary_pid(here: NodeId) -> u32 {
     static COUNT: AtomicU32 = AtomicU32::new(0);
-    here.end_pid() + COUNT.fetch_add(1, Ordering::Relaxed) % GUARD
+    let place = COUNT.fetch_add(1, Ordering::Relaxed) % GUARD;
+    here.end_pid().saturating_add(place)
 }
 
 /// Calls `f` with a child of a stub, of which nothing is left afterwards.
@@ -47,14 +48,14 @@ pub(super) fn start_child(
     exit_signal: u32,
     choice: Option<&Choice>,
 ) -> Result<Arc<Puppet>> {
-    let s = parent.scratch();
-    let (ids, levels) = ([inner.unwrap_or(pid), pid], 1 + u64::from(inner.is_some()));
+    let (s, ids_at) = (parent.scratch(), parent.scratch_at(128));
+    let (ids, levels) = inner.map_or(([pid, pid], 1), |inner| ([inner, pid], 2));
     let seen = if inner_pids::is_inside(parent.tid) {
         ids[0]
     } else {
         pid
     };
-    let args: [u64; 11] = [0, 0, 0, 0, exit_signal.into(), 0, 0, 0, s + 128, levels, 0];
+    let args: [u64; 11] = [0, 0, 0, 0, exit_signal.into(), 0, 0, 0, ids_at, levels, 0];
     let data = joined(&[args.as_bytes(), &[0; 40], ids.as_bytes()])?;
     let child = Puppet::unborn(pid)?;
     child.place(parent.base(), parent.slot());

@@ -67,7 +67,7 @@ impl Homecoming {
 /// Runs in the last deputy that has reached the new area. Unmaps what is left of the process, and lets the deputies
 /// receive its signals again.
 fn all_are_there(process: &Arc<Process>, last: &Puppet, (base, bytes): (u64, u64)) -> Result {
-    Caller::new()?.unmap_all(base, base + bytes)?;
+    Caller::new()?.unmap_all(base, base.checked_add(bytes).ok_or(EINVAL)?)?;
     last.catch_signals();
     process.set_area_bytes(bytes);
     if let Some(leader) = process.leader() {

@@ -45,7 +45,7 @@ pub fn create_ipc(
             continue;
         }
         let (o, rest) = fixed::<IpcObject>(body).map_err(bad)?;
-        meter.count(GROWTH * body.len())?;
+        meter.count(GROWTH.saturating_mul(body.len()))?;
         let kind = IpcKind::from_u32(o.kind).ok_or(EBADMSG)?;
         let object = Object::from((kind, o.id));
         if o.continues == 0 {
@@ -77,7 +77,7 @@ pub fn create_ipc(
                 }
             }
             IpcKind::Queue => {
-                needed += room_for(rest).map_err(bad)?;
+                needed = needed.saturating_add(room_for(rest).map_err(bad)?);
                 // While the queue is refilled, make it writable and large enough. Its own mode and limit are restored below.
                 let roomy = IpcObject {
                     mode: 0o600,
@@ -163,7 +163,7 @@ fn send_from(puppet: &Puppet, at: u64, id: u32, mut messages: &[u8]) -> Result {
         while !messages.is_empty() && calls.len() < CALLS {
             let (message, rest) = first_message(messages).map_err(bad)?;
             messages = rest;
-            let bytes = (message.len() - size_of::<i64>()) as u64;
+            let bytes = fixed::<i64>(message).map_err(bad)?.1.len() as u64;
             let call = Syscall::new(nr::MSGSND, &[id.into(), at, bytes, NO_WAIT as u64]);
             calls.push(call.with(at, joined(&[message])?), GFP_KERNEL)?;
         }

@@ -8,7 +8,7 @@ use super::progress::Progress;
 use super::{Expected, Image};
 use crate::image::{Mapping, Way};
 use crate::memory::pager::Pager;
-use crate::puppet::Puppet;
+use crate::puppet::{slots_bytes, Puppet};
 use crate::sys::fs::file::Held;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::{self, How, PAGE, PAGE64};
@@ -57,29 +57,29 @@ pub(super) fn free_place(p: &Parsed<'_>) -> Result<u64> {
         while wanted.next_if(|w| w.1 <= at).is_some() {}
         let next = [mapped, wanted.peek().copied()].into_iter().flatten().min();
         let Some((start, end)) = next else { break };
-        let start = start.min(1 << 47);
-        if start > at && start - at > best.1 {
-            best = (at, start - at);
+        let free = start.min(1 << 47).saturating_sub(at);
+        if free > best.1 {
+            best = (at, free);
         }
         at = end;
     }
     // The limit below which programs get addresses by default, even with five levels of page tables.
-    let size = mm::task_size().min(1 << 47);
-    if size > at && size - at > best.1 {
-        best = (at, size - at);
+    let free = mm::task_size().min(1 << 47).saturating_sub(at);
+    if free > best.1 {
+        best = (at, free);
     }
     if best.1 < 64 << 20 {
         return Err(ENOMEM);
     }
-    Ok((best.0 + best.1 / 2) & !(PAGE64 - 1))
+    Ok(best.0.checked_add(best.1 / 2).ok_or(ENOMEM)? & !(PAGE64 - 1))
 }
 
 /// Maps a new park area where neither the image nor the puppet has memory.
-pub(super) fn place_area(image: &Arc<Image>, leader: &Arc<Puppet>, bytes: u64) -> Result<u64> {
+pub(super) fn place_area(image: &Arc<Image>, leader: &Arc<Puppet>, slots: u64) -> Result<u64> {
     let image = image.clone();
     leader.ask(move || {
         let base = free_place(&*Parsed::new(image.bytes())?)?;
-        Caller::new()?.map_area(base, bytes - 2 * PAGE64)
+        Caller::new()?.map_area(base, slots_bytes(slots))
     })
 }
 
@@ -97,7 +97,7 @@ pub(super) fn build(
     while let Some((first, path)) = records.next() {
         let (mut m, mut part) = (*first, first);
         // The stacks of many threads may be more than the kernel grants at once.
-        let fits = |next: &Mapping| next.end - first.start <= mm::total_bytes();
+        let fits = |next: &Mapping| next.end.saturating_sub(first.start) <= mm::total_bytes();
         while let Some((next, _)) = records.next_if(|n| are_one(part, &n.0) && fits(&n.0)) {
             (m.end, part) = (next.end, next);
             if next.is_paged() {
@@ -132,17 +132,18 @@ pub(super) fn build(
         match Way::from_u32(m.way) {
             Some(Way::Eager) if m.prot & 2 != 0 => task::user_write(*a, data)?,
             Some(Way::Eager) if m.flags & Mapping::SHARED != 0 && m.special != 0 => {
-                own_files.write(m.special, m.offset + (*a - m.start), data)?;
+                let offset = a.checked_sub(m.start).and_then(|n| n.checked_add(m.offset));
+                own_files.write(m.special, offset.ok_or(EBADMSG)?, data)?;
             }
             Some(Way::Eager) => me.write_forced(*a, data)?,
             Some(Way::Paged | Way::FilePaged | Way::File) => {
-                let offset = *a & (PAGE64 - 1);
-                let part = offset as usize..offset as usize + data.len();
+                let (start, offset) = (*a & !(PAGE64 - 1), *a as usize % PAGE);
                 page.fill(0);
-                page.get_mut(part).ok_or(EBADMSG)?.copy_from_slice(data);
+                let part = page.get_mut(offset..).and_then(|p| p.get_mut(..data.len()));
+                part.ok_or(EBADMSG)?.copy_from_slice(data);
                 match m.is_paged() {
-                    true => pager.as_ref().ok_or(EBADMSG)?.preload(*a - offset, &page)?,
-                    false => me.write_forced(*a - offset, &page)?,
+                    true => pager.as_ref().ok_or(EBADMSG)?.preload(start, &page)?,
+                    false => me.write_forced(start, &page)?,
                 }
             }
             // The vdso is in its place.
@@ -198,7 +199,7 @@ fn build_one<'a>(
     if how.shared && !matches!(way, Way::Eager | Way::File) || how.droppable && way != Way::Fresh {
         return Err(EBADMSG);
     }
-    let len = m.end - m.start;
+    let len = m.bytes();
     let has_file = matches!(way, Way::File | Way::FilePaged);
     if m.special != 0 && (how.shared || has_file) {
         let file = own_files.map(m.special)?;

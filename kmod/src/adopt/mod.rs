@@ -113,7 +113,7 @@ impl Image {
             place,
             all: all.clone(),
             start,
-            end: start + part.len(),
+            end: start.saturating_add(part.len()),
         }
     }
 

@@ -54,14 +54,19 @@ pub struct Sandboxes {
     pub(super) tables: Mutex<Tables>,
 }
 
+fn flag_of(kind: usize) -> Result<u64> {
+    Ok(KINDS.get(kind).ok_or(EINVAL)?.0)
+}
+
 fn namespace_of(stub: &Puppet, kind: usize) -> Result<Held> {
-    let path = CString::try_from_fmt(fmt!("/proc/{}/ns/{}", stub.tid, KINDS[kind].1))?;
+    let (_, name) = KINDS.get(kind).ok_or(EINVAL)?;
+    let path = CString::try_from_fmt(fmt!("/proc/{}/ns/{}", stub.tid, name))?;
     Held::open_here(path.to_bytes(), 0)
 }
 
 fn join(stub: &Puppet, kind: usize, file: Held) -> Result {
     stub.lend(file, |fd| {
-        stub.call(Syscall::new(nr::SETNS, &[fd.into(), KINDS[kind].0]))
+        stub.call(Syscall::new(nr::SETNS, &[fd.into(), flag_of(kind)?]))
     })
     .map(drop)
 }
@@ -107,7 +112,7 @@ impl Sandboxes {
     /// Has a stub create one namespace. It has only the rights of its user, so the rules of this node hold.
     #[inline(never)]
     pub(super) fn create(&self, wanted: &Namespaces, kind: usize, stub: &Puppet) -> Result {
-        stub.call(Syscall::new(nr::UNSHARE, &[KINDS[kind].0]))?;
+        stub.call(Syscall::new(nr::UNSHARE, &[flag_of(kind)?]))?;
         let copy = KBox::new(*wanted, GFP_KERNEL)?;
         match kind {
             Namespaces::USERS | Namespaces::NESTED => {
@@ -117,11 +122,12 @@ impl Sandboxes {
             _ => {}
         }
         let file = namespace_of(stub, kind)?;
-        let old =
-            self.tables
-                .lock()
-                .files
-                .try_create_and_insert(wanted.keys[kind], file, GFP_KERNEL)?;
+        let key = *wanted.keys.get(kind).ok_or(EINVAL)?;
+        let old = self
+            .tables
+            .lock()
+            .files
+            .try_create_and_insert(key, file, GFP_KERNEL)?;
         old.is_none().then_some(()).ok_or(EBADMSG)
     }
 

@@ -64,7 +64,7 @@ impl Described {
             return Err(ENXIO);
         }
         // The buffers of sockets are larger than their contents.
-        let bytes = 2 * self.states.len();
+        let bytes = self.states.len().saturating_mul(2);
         if self.is_of_node {
             let ports = claiming(bytes, || {
                 super::ports::restore(self.sockets, &self.states, root, creds.copied())

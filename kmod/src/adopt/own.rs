@@ -152,7 +152,7 @@ impl OwnFiles {
                 }
                 Kind::OwnFile => {
                     let (f, state) = fixed::<OwnFile>(body).map_err(bad)?;
-                    meter.count(FILE_BYTES + state.len())?;
+                    meter.count(FILE_BYTES.saturating_add(state.len()))?;
                     if states.len() >= MAX_FILES {
                         return Err(EBADMSG);
                     }
@@ -180,7 +180,7 @@ impl OwnFiles {
                 Kind::Network => network.add(body)?,
                 Kind::OwnData => {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;
-                    meter.count(ENTRY_BYTES + data.len())?;
+                    meter.count(ENTRY_BYTES.saturating_add(data.len()))?;
                     match head.follows {
                         0 if own.has_files(&head) => own.queue(&head, data, &by)?,
                         0 => payer.pay_for(|| own.fill(&head, data))?,
@@ -264,7 +264,7 @@ impl OwnFiles {
         let end = self.ends.get(&head.number).ok_or(EBADMSG)?;
         if end.kind == OwnKind::Epoll {
             let some = <[EpollEntry]>::ref_from_bytes(data).map_err(bad)?;
-            if self.epoll_entries.len() + some.len() > MAX_EPOLL_ENTRIES {
+            if self.epoll_entries.len().saturating_add(some.len()) > MAX_EPOLL_ENTRIES {
                 return Err(EBADMSG);
             }
             return Ok(self.epoll_entries.extend_from_slice(some, GFP_KERNEL)?);
@@ -404,8 +404,9 @@ impl OwnFiles {
         }
         // Now the terminals know their sessions, and can have a foreground process group.
         for (number, state) in &self.terminals {
-            let slave = self.ends.get(&(number + 1)).ok_or(EBADMSG)?;
-            Tty::of_file(&slave.file).ok_or(EBADMSG)?.set(state);
+            let slave = number.checked_add(1).and_then(|n| self.ends.get(&n));
+            let tty = slave.and_then(|slave| Tty::of_file(&slave.file));
+            tty.ok_or(EBADMSG)?.set(state);
         }
         for (number, state) in &self.sockets {
             let end = self.ends.get(number).ok_or(EBADMSG)?;
@@ -445,7 +446,7 @@ impl OwnFiles {
             let n = rest.iter().take(CALLS).position(is_other);
             let (same, others) = rest.split_at(n.unwrap_or(rest.len().min(CALLS)));
             rest = others;
-            meter.count(same.len() * ENTRY_BYTES)?;
+            meter.count(same.len().saturating_mul(ENTRY_BYTES))?;
             let puppet = puppet_of(first.pid).ok_or(EBADMSG)?;
             let s = puppet.scratch();
             let mut calls = KVec::with_capacity(same.len(), GFP_KERNEL)?;

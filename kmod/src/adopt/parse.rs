@@ -57,7 +57,7 @@ pub(super) fn bad<T>(_: T) -> Error {
 
 /// The signal dispositions in a record's body.
 fn actions_in(body: &[u8]) -> Result<KVec<Action>> {
-    if body.len() != task::SIGNALS * size_of::<Action>() {
+    if body.len() != size_of::<[Action; task::SIGNALS]>() {
         return Err(EBADMSG);
     }
     let mut v = KVec::with_capacity(task::SIGNALS, GFP_KERNEL)?;
@@ -215,7 +215,7 @@ impl<'a> Parsed<'a> {
                 Kind::Files => p.files = body,
                 Kind::Page => {
                     let (a, data) = fixed::<u64>(body).map_err(bad)?;
-                    if (a & (PAGE64 - 1)) + data.len() as u64 > PAGE64
+                    if (a % PAGE64).saturating_add(data.len() as u64) > PAGE64
                         || p.pages.len() >= image::MAX_PAGES + 4 * image::MAX_THREADS
                     {
                         return Err(EBADMSG);

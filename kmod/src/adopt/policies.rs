@@ -45,7 +45,9 @@ pub(super) fn restore(image: &[u8], threads: &[Arc<Puppet>], progress: &Progress
 fn set(p: &Policy, q: &Puppet) -> Result {
     let (s, len, mode) = (q.scratch(), p.end.wrapping_sub(p.start), p.mode.into());
     // The kernel reads one bit less.
-    let bits = 8 * size_of_val(&p.nodes) as u64 + 1;
+    let bits = (size_of_val(&p.nodes) as u64)
+        .saturating_mul(8)
+        .saturating_add(1);
     let call = match p.tid {
         0 => Syscall::new(nr::MBIND, &[p.start, len, mode, s, bits, 0]),
         _ => Syscall::new(nr::SET_MEMPOLICY, &[mode, s, bits]),

@@ -63,10 +63,11 @@ fn settle_outside(states: &[u8], tape: &Tape) -> Result<(KVVec<u8>, Connections)
 #[inline(never)]
 fn read(
     mut states: &[u8],
-    mut files: usize,
+    files: usize,
     outside: &Connections,
 ) -> Result<(Connections, KVVec<Saved>)> {
-    let (mut connections, mut bound, mut queued) = (Connections::new(), KVVec::new(), 0);
+    let (mut connections, mut bound) = (Connections::new(), KVVec::new());
+    let (mut files, mut queued) = (0..files, 0..0);
     while !states.is_empty() {
         let one = Saved::take(&mut states)?;
         let ends = one.ends();
@@ -77,10 +78,8 @@ fn read(
         if !has_own_port(&one) {
             ends.add_to(&mut connections)?;
         }
-        if queued > 0 {
-            queued -= 1;
-        } else if files > 0 {
-            (files, queued) = (files - 1, one.queued());
+        if queued.next().is_none() && files.next().is_some() {
+            queued = 0..one.queued();
             if ends.is_privileged() || ends.local_port != 0 && has_own_port(&one) {
                 bound.push(one, GFP_KERNEL)?;
             }

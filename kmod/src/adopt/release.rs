@@ -354,7 +354,8 @@ fn wait_for_clock(stamp_ns: u64) -> u64 {
         if now_ns >= stamp_ns {
             break;
         }
-        task::sleep_ms(((stamp_ns - now_ns) / 1_000_000 + 1).min(20) as u32);
+        let left_ms = stamp_ns.abs_diff(now_ns) / 1_000_000;
+        task::sleep_ms(left_ms.saturating_add(1).min(20) as u32);
     }
     now_ns()
 }

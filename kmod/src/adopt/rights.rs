@@ -206,7 +206,7 @@ fn call_of(step: Step, scratch: u64, groups: &[u8]) -> Result<Syscall> {
             effective,
             permitted,
             inheritable,
-        } => Syscall::new(nr::CAPSET, &[scratch, scratch + 8])
+        } => Syscall::new(nr::CAPSET, &[scratch, scratch.saturating_add(8)])
             .with(scratch, capabilities(effective, permitted, inheritable)?),
         Step::Ambient(cap, true) => prctl(&[AMBIENT, AMBIENT_RAISE, cap, 0, 0]),
         Step::Ambient(cap, false) => prctl(&[AMBIENT, AMBIENT_LOWER, cap, 0, 0]),

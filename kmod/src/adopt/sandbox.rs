@@ -70,7 +70,7 @@ fn build(
 ) -> Result {
     let (wanted, all) = (p.namespaces.ok_or(EBADMSG)?, &expected.sandboxes);
     rights::of_leader(p, expected, puppet)?;
-    for kind in (0..Namespaces::NESTED).filter(|kind| wanted.keys[*kind] != 0) {
+    for kind in (0..Namespaces::NESTED).filter(|kind| wanted.keys.get(*kind) != Some(&0)) {
         all.create(wanted, kind, puppet)?;
     }
     let (builder, pids) = (Builder(puppet), wanted.keys[Namespaces::PIDS]);

@@ -26,10 +26,9 @@ use crate::process::groups::Groups;
 use crate::process::Process;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
-use crate::puppet::{Chain, Next, Puppet, SLOT_BYTES};
+use crate::puppet::{area_bytes, Chain, Next, Puppet};
 use crate::sys::fs::sandbox::with_root;
 use crate::sys::mm::caller::Caller;
-use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
 use crate::sys::probe::pids::Choice;
 use crate::sys::task;
@@ -146,25 +145,22 @@ fn gather(site: &Site<'_>, mut homecoming: Option<&mut Homecoming>) -> Result<Th
             surplus.push(t.clone(), GFP_KERNEL)?;
         }
     }
-    let slots = (present.len() + missing.len() + surplus.len()) as u64;
+    let needed = present.len().saturating_add(missing.len()) as u64;
+    let slots = needed.saturating_add(surplus.len() as u64);
     let ready = match site.at_home {
         true => None,
         false => Stub::area_for(p, slots),
     };
     let (base, bytes) = match ready {
         Some(area) => area,
-        None => {
-            let bytes = 2 * PAGE64 + slots * SLOT_BYTES;
-            (place_area(site.image, leader, bytes)?, bytes)
-        }
+        None => (place_area(site.image, leader, slots)?, area_bytes(slots)),
     };
     if let Some(h) = &mut homecoming {
         h.area = Some((base, bytes));
     }
     if ready.is_none() {
         // These get the last slots. The slots in between are for threads that are yet to be created.
-        let last = slots - surplus.len() as u64;
-        let placed = Iterator::chain((0..).zip(&present), (last..).zip(&surplus));
+        let placed = Iterator::chain((0..).zip(&present), (needed..slots).zip(&surplus));
         for (k, q) in placed {
             q.act(move |q| {
                 q.move_to(base, k);
@@ -172,7 +168,7 @@ fn gather(site: &Site<'_>, mut homecoming: Option<&mut Homecoming>) -> Result<Th
             })?;
         }
         leader.act(move |_| {
-            Caller::new()?.unmap_all(base, base + bytes)?;
+            Caller::new()?.unmap_all(base, base.checked_add(bytes).ok_or(EINVAL)?)?;
             Ok(Next::Stay)
         })?;
     }
@@ -345,6 +341,6 @@ fn is_unbound_since(p: &Parsed<'_>, deputy: &Puppet) -> Result<bool> {
         return Ok(false);
     };
     let mask = deputy.ask(affinity)?;
-    let lacks = |cpu: usize| mask[cpu / 8] & (1 << (cpu % 8)) == 0;
-    Ok((0..8 * mask.len()).take(history.cpus as usize).any(lacks))
+    let cpus = mask.iter().flat_map(|b| (0..8).map(move |k| b >> k & 1));
+    Ok(cpus.take(history.cpus as usize).any(|has| has == 0))
 }

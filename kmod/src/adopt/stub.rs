@@ -5,9 +5,8 @@
 
 use super::parse::Parsed;
 use super::vdso::Native;
-use crate::puppet::{Puppet, SLOT_BYTES};
+use crate::puppet::{area_bytes, slots_bytes, Puppet};
 use crate::sys::mm::caller::Caller;
-use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;
@@ -19,7 +18,7 @@ const SLOTS: u64 = 16;
 /// Nice value of a stub, until it gets that of the process: the process is stopped at its source meanwhile.
 const NICE: i32 = -10;
 /// Size of the area.
-const AREA_BYTES: u64 = 2 * PAGE64 + SLOTS * SLOT_BYTES;
+const AREA_BYTES: u64 = area_bytes(SLOTS);
 
 /// A stub that waits for its image.
 pub struct Stub {
@@ -37,7 +36,7 @@ impl Stub {
     pub fn of_caller() -> Result<Self> {
         let mut vdso = Native::of_caller()?;
         vdso.unmap()?;
-        Caller::new()?.map_area(AREA, SLOTS * SLOT_BYTES)?;
+        Caller::new()?.map_area(AREA, slots_bytes(SLOTS))?;
         let puppet = Puppet::new(task::tid())?;
         puppet.place(AREA, 0);
         Ok(Self { puppet, vdso })

@@ -545,7 +545,7 @@ pub fn settled(root: u32) -> Result<KVVec<Member>> {
 /// The steps that create the members.
 fn order(members: &[Member], present: &dyn Fn(u32) -> Option<Present>) -> Result<KVVec<Step>> {
     let mut nodes = KVVec::from_elem(Node::default(), members.len(), GFP_KERNEL)?;
-    let room = 2 * members.len();
+    let room = members.len().saturating_mul(2);
     let mut temporaries = KVVec::from_elem(Temporary::default(), room, GFP_KERNEL)?;
     let mut steps = KVVec::new();
     let room = Room {

@@ -30,6 +30,10 @@ struct Area {
 }
 
 impl Area {
+    fn bytes(&self) -> u64 {
+        self.end.saturating_sub(self.start)
+    }
+
     /// Its type, and where it starts and ends relative to the vdso.
     fn shape(&self, vdso: u64) -> (u32, u64, u64) {
         let offset = |at: u64| at.wrapping_sub(vdso);
@@ -107,7 +111,8 @@ impl Native {
 
     /// Offset of the vdso in the range that the kernel maps.
     fn offset(&self) -> u64 {
-        self.vdso - self.areas.first().map_or(self.vdso, |a| a.start)
+        let first = self.areas.first();
+        first.map_or(0, |a| self.vdso.saturating_sub(a.start))
     }
 
     /// Whether the program was started with an equal vdso: `old` are its areas, and `bytes` the contents of the one at
@@ -126,8 +131,9 @@ impl Native {
         if self.is_mapped && to == self.vdso {
             return Ok(calls);
         }
+        let start = to.checked_sub(self.offset()).ok_or(EBADMSG)?;
         self.remove(leader)?;
-        calls.push(map_at(to - self.offset()), GFP_KERNEL)?;
+        calls.push(map_at(start), GFP_KERNEL)?;
         self.vdso = to;
         self.is_mapped = true;
         Ok(calls)
@@ -149,9 +155,7 @@ impl Native {
 /// Unmaps the areas in the caller.
 fn unmap(areas: &[Area]) -> Result {
     let me = Caller::new()?;
-    areas
-        .iter()
-        .try_for_each(|a| me.unmap(a.start, a.end - a.start))
+    areas.iter().try_for_each(|a| me.unmap(a.start, a.bytes()))
 }
 
 /// The call that maps this kernel's areas at `start`, or anywhere if that is 0. It fails if there are some already.
@@ -220,7 +224,7 @@ pub(super) fn plan(
         for (_, data) in p.pages.iter().filter(|g| (v.start..v.end).contains(&g.0)) {
             bytes.extend_from_slice(data, GFP_KERNEL)?;
         }
-        if bytes.len() as u64 != v.end - v.start {
+        if bytes.len() as u64 != v.bytes() {
             return Err(EBADMSG);
         }
         if native.is_same(&old, v.start, &bytes) {
@@ -267,7 +271,7 @@ impl Vdso {
             };
             // The old data areas contain zeros. The old code takes this as a clock that it cannot read, and makes a
             // system call.
-            me.map(None, a.start, a.end - a.start, how, 0)?;
+            me.map(None, a.start, a.bytes(), how, 0)?;
             if is_vdso {
                 me.write_forced(a.start, &foreign.bytes)?;
             }

@@ -19,7 +19,7 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_LATE;
 use crate::proto::process::Signal;
 use crate::proto::uapi::{FileId, Reason};
-use crate::puppet::{act_of, puppets, Next, Order, Puppet, SLOT_BYTES};
+use crate::puppet::{act_of, area_bytes, puppets, slots_bytes, Next, Order, Puppet};
 use crate::sys::fs::file::user_read;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::{Memory, PAGE64};
@@ -143,8 +143,8 @@ impl Snapshot {
         if self.state.lock().is_over {
             return Err(Refusal::new(Reason::Unreachable));
         }
-        let base = Caller::new()?.map_area(0, slots * SLOT_BYTES)?;
-        self.state.lock().changes.area = Some((base, 2 * PAGE64 + slots * SLOT_BYTES));
+        let base = Caller::new()?.map_area(0, slots_bytes(slots))?;
+        self.state.lock().changes.area = Some((base, area_bytes(slots)));
         Ok(())
     }
 
@@ -311,7 +311,7 @@ impl Snapshot {
                 return Ok(());
             };
             let waiting = t.waiting_signals(queue)?;
-            let room = MAX_LATE - late.len();
+            let room = MAX_LATE.saturating_sub(late.len());
             let mut new = KVVec::new();
             for s in image::came_later(known, &waiting).take(room) {
                 new.push(*s, GFP_KERNEL)?;
@@ -451,11 +451,12 @@ fn namespaces_of(
 fn read_vdso(me: &Caller) -> Result<KVVec<u8>> {
     const MAX_BYTES: u64 = 16 * PAGE64;
     let at = me.vdso();
-    let is_it = |m: &(u64, u64)| m.0 == at && m.1 - at <= MAX_BYTES;
-    let Some((_, end)) = me.mapping_after(at)?.filter(is_it) else {
+    let mapping = me.mapping_after(at)?.filter(|m| m.0 == at);
+    let size = mapping.and_then(|(_, end)| end.checked_sub(at));
+    let Some(size @ ..=MAX_BYTES) = size else {
         return Ok(KVVec::new());
     };
-    let mut bytes = KVVec::of_zeros((end - at) as usize)?;
+    let mut bytes = KVVec::of_zeros(size as usize)?;
     if user_read(&mut bytes, at).is_err() {
         bytes.clear();
     }

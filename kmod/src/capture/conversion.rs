@@ -11,6 +11,7 @@ use super::judge::Move;
 use super::refusal::{Judged, Refusal};
 use super::sharers::{without_segments, Sharers};
 use super::stop::Standstill;
+use crate::base::clock::in_ms;
 use crate::link::Target;
 use crate::proto::uapi::Reason;
 use crate::puppet::puppets;
@@ -32,11 +33,6 @@ const PAUSE_MS: u32 = 50;
 table! {
     /// The process for which memory is being converted, by its user. Two conversions of one user could wait for each other.
     converting: u32
-}
-
-/// The time of the monotonic clock so many ms from now.
-fn in_ms(ms: u32) -> u64 {
-    task::now_ns().saturating_add(u64::from(ms) * 1_000_000)
 }
 
 /// Waits until processes that were released can be stopped again.

@@ -34,12 +34,12 @@ pub(super) fn judge(t: &TaskRef) -> Judged<()> {
     }
     // With a copy each, they could not signal or trace each other any more.
     let is_related = |other: Option<Domain>| other.is_some_and(|d| d.root == own.root);
-    let mut from = 1;
+    let mut from = 1u32;
     while let Some(other) = next_process(from) {
         if other.tgid() != t.tgid() && any_thread(&other, is_related)? {
             return no(b"a Landlock domain that is shared with another process");
         }
-        from = from.max(other.tgid()) + 1;
+        from = from.max(other.tgid()).saturating_add(1);
     }
     for d in descriptors(Some(t), MAX_FDS)? {
         if d.file.has_scoped_owner() {

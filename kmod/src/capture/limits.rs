@@ -77,7 +77,8 @@ pub(super) fn judge_counts(processes: &[(u32, &TaskRef)]) -> Judged<()> {
     for (_, t) in processes {
         Limit::MAPPINGS.judge(Memory::of(t).map_or(0, |m| m.mappings()))?;
         let open = Limit::DESCRIPTORS.list(descriptors(Some(t), MAX_FDS))?;
-        Limit::NUMBERS.judge(open.last().map_or(0, |d| d.fd as usize + 1))?;
+        let numbers = open.last().map_or(0, |d| d.fd.saturating_add(1));
+        Limit::NUMBERS.judge(numbers as usize)?;
         if Limit::FILES.judge(open.len()).is_err() {
             let files = index(open.iter().map(|d| (d.file.identity(), ())))?;
             Limit::FILES.judge(files.keys().count())?;

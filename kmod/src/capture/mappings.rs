@@ -23,7 +23,7 @@ pub(super) fn mappings(memory: &Memory, own: &OwnFiles) -> Judged<(KVVec<Vma>, K
     let mut files: RBTree<u64, u32> = RBTree::new();
     for v in vmas.iter().filter(|v| v.file_key != 0) {
         match files.get_mut(&v.file_key) {
-            Some(n) => *n += v.file_vmas,
+            Some(n) => *n = n.saturating_add(v.file_vmas),
             None => {
                 files.try_create_and_insert(v.file_key, 1, GFP_KERNEL)?;
             }
@@ -84,7 +84,7 @@ pub fn suits_fork(memory: &Memory) -> Result<bool> {
 pub(super) fn follows_as_stack(v: &Vma) -> bool {
     const SMALL_BYTES: u64 = 1 << 20;
     let kind = v.flags & (VM_GROWSDOWN | VM_WIPEONFORK | VM_MAYSHARE | VM_MAYBE_GUARD);
-    kind == VM_GROWSDOWN && v.end - v.start > SMALL_BYTES
+    kind == VM_GROWSDOWN && v.end.saturating_sub(v.start) > SMALL_BYTES
 }
 
 /// Checks that an image has room for so many pages that cannot follow it. The last one is of the mapping at `start`.
@@ -106,16 +106,16 @@ fn judge_stacks(memory: &Memory, vmas: &[Vma]) -> Judged<()> {
             && v.flags & (VM_DROPPABLE | VM_MIXEDMAP) == 0
             && !follows_as_stack(v)
     });
-    let bytes: u64 = eager.clone().map(|v| v.end - v.start).sum();
+    let bytes: u64 = eager.clone().map(|v| v.end.saturating_sub(v.start)).sum();
     if judge_eager(bytes as usize / PAGE, 0).is_ok() {
         return Ok(());
     }
-    let (mut page, mut pages) = (KVVec::new(), 0);
+    let (mut page, mut pages) = (KVVec::new(), 0usize);
     let all = eager.flat_map(|v| (v.start..v.end).step_by(PAGE).map(move |at| (v.start, at)));
     for (start, at) in all.take(MAX_EXAMINED) {
         page.clear();
         let content = memory.read(at, &mut page, false, true);
-        pages += usize::from(matches!(content, Ok(Content::Data)));
+        pages = pages.saturating_add(matches!(content, Ok(Content::Data)).into());
         judge_eager(pages, start)?;
     }
     Ok(())

@@ -52,7 +52,7 @@ use crate::puppet::{Expect, Puppet, Syscall};
 use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Own;
 use crate::sys::fs::shared_name::HiddenNames;
-use crate::sys::mm::{Vma, PAGE};
+use crate::sys::mm::{Vma, PAGE64};
 use crate::sys::net::network::Stopped;
 use crate::sys::net::ports::Ports;
 use crate::sys::prelude::*;
@@ -99,6 +99,11 @@ impl Open {
     /// Whether programs use it as their terminal, and not as the end that shows what they print.
     fn is_terminal(&self) -> bool {
         self.kind == OwnKind::Terminal && self.own.end != 0
+    }
+
+    /// The number of its first end.
+    fn first_number(&self) -> u32 {
+        self.number.saturating_sub(self.own.end)
     }
 
     /// Whether its contents follow the image.
@@ -180,7 +185,7 @@ pub struct OwnFiles {
 /// Adds to one of some numbers.
 fn add<K: Ord>(numbers: &mut RBTree<K, u32>, key: K, more: u32) -> Result {
     match numbers.get_mut(&key) {
-        Some(n) => *n += more,
+        Some(n) => *n = n.saturating_add(more),
         None => {
             numbers.try_create_and_insert(key, more, GFP_KERNEL)?;
         }
@@ -338,16 +343,17 @@ impl OwnFiles {
         let shared = self.areas.find(v)?.shared;
         // This list has one, too.
         let held = self.with_key(v.file_key).is_some();
-        let others = self.sharers.get(&shared).map_or(0, |n| n - 1);
+        let others = self.sharers.get(&shared).map_or(0, |n| n.saturating_sub(1));
         let known = self.known.get(&v.file_key).copied().unwrap_or(0);
         // The name counts as a user, and a hidden one has another reference.
         let open = self.places.first(&self.open, shared);
         let named = match open {
-            Some(o) if o.has_shared_name => 1 + u32::from(self.names.has(v.file_key)),
-            Some(o) if o.kind == OwnKind::Segment => 1,
+            Some(o) if o.has_shared_name && self.names.has(v.file_key) => 2,
+            Some(o) if o.has_shared_name || o.kind == OwnKind::Segment => 1,
             _ => 0,
         };
-        Some(known + others + u32::from(held) + named + self.busy)
+        let more = [others, held.into(), named, self.busy];
+        Some(more.into_iter().fold(known, u32::saturating_add))
     }
 
     /// The number by which images name the file of a shared mapping.
@@ -415,14 +421,12 @@ impl OwnFiles {
             let record = OwnFile {
                 number: k,
                 kind: open.map_or(OwnKind::Memory, |o| o.kind) as u32,
-                bytes: open.map_or(a.pages * PAGE as u64, |o| o.own.bytes),
+                bytes: open.map_or(a.pages.saturating_mul(PAGE64), |o| o.own.bytes),
             };
             file(&record, open.map_or(&[], |o| &o.state))?;
             match open {
                 // What follows the end of a segment in its last page belongs to it, too.
-                Some(o) if o.kind == OwnKind::Segment => {
-                    a.set_written(o.own.bytes / PAGE as u64)?
-                }
+                Some(o) if o.kind == OwnKind::Segment => a.set_written(o.own.bytes / PAGE64)?,
                 Some(_) => a.set_written(u64::MAX)?,
                 None if record.bytes > IN_IMAGE_BYTES && matches!(a.shared, Shared::Inode(..)) => {
                     let file = a.file().ok_or(ESRCH)?;
@@ -438,7 +442,7 @@ impl OwnFiles {
                 continue;
             }
             let record = OwnFile {
-                number: o.number - o.own.end,
+                number: o.first_number(),
                 kind: o.kind as u32,
                 bytes: o.first.map_or(o.own.bytes, u64::from),
             };

@@ -124,6 +124,7 @@ fn others(pids: &[u32]) -> Result<(bool, bool)> {
             )?;
         }
     }
-    let has = |which: usize| left.values().any(|n| n[which] != 0);
-    Ok((has(0), has(1)))
+    let has_mappings = left.values().any(|n| n[0] != 0);
+    let has_references = left.values().any(|n| n[1] != 0);
+    Ok((has_mappings, has_references))
 }

@@ -48,7 +48,8 @@ fn segments_of(of: &Move<'_>) -> Result<RBTree<u64, ()>> {
                 let known = open
                     .get(&d.file.identity())
                     .map_or(1u32, |(_, known)| *known);
-                open.try_create_and_insert(d.file.identity(), (d.file, known + 1), GFP_KERNEL)?;
+                let known = known.saturating_add(1);
+                open.try_create_and_insert(d.file.identity(), (d.file, known), GFP_KERNEL)?;
             }
         }
     }

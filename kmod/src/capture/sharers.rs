@@ -101,7 +101,7 @@ impl Sharers {
         if found.is_empty() {
             return Ok(found);
         }
-        let next = |after: u32| pids::next_used(after + 1).map(|used| used.0);
+        let next = |after: u32| pids::next_used(after.checked_add(1)?).map(|used| used.0);
         let everybody = core::iter::successors(next(0), |pid| next(*pid));
         for pid in everybody.filter(|pid| !movers.contains(pid)) {
             found.look_into(pid, true, &mut search)?;
@@ -144,7 +144,7 @@ impl Sharers {
         if self.file_count == MAX_FILES {
             return Err(E2BIG);
         }
-        self.file_count += 1;
+        self.file_count = self.file_count.saturating_add(1);
         self.files
             .try_create_and_insert(identity, file, GFP_KERNEL)
             .map(drop)
@@ -229,10 +229,10 @@ impl Sharers {
                 "is sealed with F_SEAL_FUTURE_WRITE"
             } else if is_shmem && file.is_observed() {
                 "is locked or watched"
-            } else if bytes > room_bytes - all_bytes {
+            } else if bytes > room_bytes.saturating_sub(all_bytes) {
                 "is larger than the room for segments"
             } else {
-                all_bytes += bytes;
+                all_bytes = bytes.saturating_add(all_bytes);
                 continue;
             };
             return Err(self.because_of_file(object.file, why));

@@ -33,9 +33,10 @@ const SIGNAL_MS: u32 = 50;
 
 /// When to release threads or processes that keep starting others, or stop one by one. Each one that has stopped earns more time.
 pub fn end_of_stop_ns(begun_ns: u64, stopped: usize) -> u64 {
-    const FIRST_MS: u64 = 10_000;
-    const EACH_MS: u64 = 20;
-    begun_ns + (FIRST_MS + EACH_MS * stopped.min(MAX_THREADS) as u64) * 1_000_000
+    const FIRST_NS: u64 = 10_000_000_000;
+    const EACH_NS: u64 = 20_000_000;
+    let earned_ns = EACH_NS.saturating_mul(stopped.min(MAX_THREADS) as u64);
+    begun_ns.saturating_add(FIRST_NS).saturating_add(earned_ns)
 }
 
 /// A process whose threads are being stopped, or are stopped.
@@ -169,7 +170,7 @@ impl Standstill {
             }
             match p.wait_parked(SIGNAL_MS) {
                 Err(e) if e == ETIMEDOUT && left_ms > SIGNAL_MS => {
-                    left_ms -= SIGNAL_MS;
+                    left_ms = left_ms.saturating_sub(SIGNAL_MS);
                     if let Some(t) = TaskRef::find(p.tid) {
                         self.wake(&t, p.tid)?;
                     }
@@ -245,7 +246,7 @@ impl Standstill {
         let mut fresh = false;
         let (tids, old) = (leader.threads()?, index(known.iter().map(|p| (p.tid, ())))?);
         // So much memory may not be there at once, which it must be under the lock.
-        let mut larger = KVec::with_capacity(known.len() + tids.len(), GFP_KERNEL)?;
+        let mut larger = KVec::with_capacity(known.len().saturating_add(tids.len()), GFP_KERNEL)?;
         larger.extend_from_slice(known, GFP_KERNEL)?;
         core::mem::swap(&mut self.inner.lock().puppets, &mut larger);
         for tid in &tids {
@@ -333,7 +334,8 @@ impl Standstill {
         let ok = noted.and_then(|n| {
             let node = RBTreeNode::new(p.tid, n, GFP_KERNEL)?;
             let _earlier = self.inner.lock().noted.insert(node);
-            self.inner.lock().stopped += 1;
+            let mut i = self.inner.lock();
+            i.stopped = i.stopped.saturating_add(1);
             Ok(())
         });
         if let Err(e) = ok {
@@ -395,7 +397,7 @@ impl Standstill {
     pub(super) fn puppets(&self) -> Result<KVec<Arc<Puppet>>> {
         let mut v = KVec::new();
         let n = self.inner.lock().puppets.len();
-        v.reserve(n + 4, GFP_KERNEL)?;
+        v.reserve(n.saturating_add(4), GFP_KERNEL)?;
         let i = self.inner.lock();
         for p in i.puppets.iter().filter(|p| p.tid == self.pid) {
             v.push(p.clone(), GFP_ATOMIC)?;

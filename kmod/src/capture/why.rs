@@ -60,6 +60,7 @@ pub fn staying(members: &[u32], target: &Target, devices: &[Device]) -> Judged<K
         processes.push((*pid, t), GFP_KERNEL)?;
     }
     let own = own_files(&processes, target, devices, &[])?.names()?;
+    const MOST: usize = MAX_VALUE_BYTES / size_of::<[u32; 2]>();
     let mut sockets = KVVec::new();
     let (mut staying, mut seen) = (KVVec::new(), RBTree::<usize, ()>::new());
     for (pid, t) in &tasks {
@@ -68,7 +69,7 @@ pub fn staying(members: &[u32], target: &Target, devices: &[Device]) -> Judged<K
             if target.for_good && d.file.listener().is_some() {
                 continue;
             }
-            let has_room = staying.len() + sockets.len() < MAX_VALUE_BYTES / size_of::<[u32; 2]>();
+            let has_room = staying.len().saturating_add(sockets.len()) < MOST;
             if has_room && own.find(&d.file).is_none() && seen.get(&d.file.identity()).is_none() {
                 seen.try_create_and_insert(d.file.identity(), (), GFP_KERNEL)?;
                 match target.for_good && Inet::of(&d.file).is_ok_and(|s| s.ends().are_here()) {
@@ -78,7 +79,7 @@ pub fn staying(members: &[u32], target: &Target, devices: &[Device]) -> Judged<K
             }
         }
     }
-    let is_cut = staying.len() + sockets.len() >= MAX_VALUE_BYTES / size_of::<[u32; 2]>();
+    let is_cut = staying.len().saturating_add(sockets.len()) >= MOST;
     // A search misses a connection that is just being made, and the next one an end that is just being accepted.
     for _ in 0..2 {
         if !is_cut && !sockets.is_empty() {

@@ -8,6 +8,7 @@ use super::mappings::{follows_as_stack, judge_eager, mappings, way_of};
 use super::notes::{Collected, Noted};
 use super::own::{Holder, Original, OwnFiles};
 use super::refusal::Judged;
+use crate::base::clock::in_ms;
 use crate::base::index::index;
 use crate::image::{self, reg, vdso, Head, Mapping, ProcessRecord, Thread, Way};
 use crate::link::Target;
@@ -25,7 +26,7 @@ use zerocopy::IntoBytes;
 const SMALL_PAGES: u64 = 8;
 const MAX_SMALL_PAGES: u64 = 32;
 /// How long a page that must be in the image may be busy, ms.
-const BUSY_MS: u64 = 5000;
+const BUSY_MS: u32 = 5000;
 /// The program of a process that an earlier release has sent without its own.
 const STUB: &[u8] = b"/memfd:stub (deleted)";
 
@@ -38,7 +39,7 @@ impl Out {
 
     fn numbered(&mut self, kind: u32, parts: &[&[u8]]) -> Result {
         let len: usize = parts.iter().map(|p| p.len()).sum();
-        let padded = self.0.len() + image::record_bytes(len);
+        let padded = self.0.len().saturating_add(image::record_bytes(len));
         let is_long = len > image::MAX_RECORD_BYTES && kind != image::Kind::Files as u32;
         if is_long || padded as u64 > MAX_IMAGE_BYTES {
             return Err(E2BIG);
@@ -117,7 +118,7 @@ impl Layout {
     fn takes(room: &mut u64, bytes: u64) -> bool {
         let takes = bytes / PAGE64 <= SMALL_PAGES.min(*room);
         if takes {
-            *room -= bytes / PAGE64;
+            *room = room.saturating_sub(bytes / PAGE64);
         }
         takes
     }
@@ -327,7 +328,8 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
             Way::Fresh | Way::Paged if is_foreign && has_vdso(v) => Way::Eager,
             Way::Eager if follows_as_stack(v) => Way::Paged,
             Way::FilePaged => {
-                match own.takes_pages_of(v) || Layout::takes(&mut layout.room, v.end - v.start) {
+                let bytes = v.end.saturating_sub(v.start);
+                match own.takes_pages_of(v) || Layout::takes(&mut layout.room, bytes) {
                     true => Way::File,
                     false => Way::FilePaged,
                 }
@@ -356,7 +358,7 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
         }
         // The offset of anonymous memory is that in its file only if a family shares it.
         let offset = if name.is_some() || !path.is_empty() {
-            v.pgoff * PAGE64
+            v.pgoff.checked_mul(PAGE64).ok_or(EOVERFLOW)?
         } else {
             0
         };
@@ -419,9 +421,9 @@ fn write_threads(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
 /// Writes the memory policies of the threads and of the mappings.
 #[inline(never)]
 fn write_policies(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
-    let mut count = 0;
+    let mut count = 0usize;
     let mut write = |policy: &image::policy::Policy| -> Judged<()> {
-        count += 1;
+        count = count.saturating_add(1);
         Limit::POLICIES.judge(count)?;
         Ok(out.record(image::Kind::Policy, &[policy.as_bytes()])?)
     };
@@ -447,7 +449,7 @@ fn write_policies(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
 fn write_pages(out: &mut Out, c: &Contents<'_>, layout: &Layout) -> Judged<()> {
     let mut buf = KVVec::with_capacity(PAGE, GFP_KERNEL)?;
     let mut page = |out: &mut Out, a: u64, file_known: bool, may_follow: bool| -> Judged<bool> {
-        let end_ns = task::now_ns() + BUSY_MS * 1_000_000;
+        let end_ns = in_ms(BUSY_MS);
         loop {
             buf.clear();
             match c.memory.read(a, &mut buf, file_known, false) {
@@ -463,16 +465,17 @@ fn write_pages(out: &mut Out, c: &Contents<'_>, layout: &Layout) -> Judged<()> {
             }
         }
     };
-    let mut pages = 0;
+    let mut pages = 0usize;
     for r in &layout.eager {
         // All pages of these mappings that contain data are in the image.
         for a in (r.start..r.end).step_by(PAGE) {
-            pages += usize::from(page(out, a, r.file_known, false)?);
+            pages = pages.saturating_add(page(out, a, r.file_known, false)?.into());
             judge_eager(pages, r.start)?;
         }
     }
     if let Some(vdso) = layout.vdso {
-        for (a, page) in (vdso..).step_by(PAGE).zip(c.shared.vdso.chunks(PAGE)) {
+        let addresses = (vdso..u64::MAX).step_by(PAGE);
+        for (a, page) in addresses.zip(c.shared.vdso.chunks(PAGE)) {
             out.record(image::Kind::Page, &[&a.to_le_bytes(), page])?;
         }
     }
@@ -498,7 +501,7 @@ fn write_pages(out: &mut Out, c: &Contents<'_>, layout: &Layout) -> Judged<()> {
     for r in layout
         .paged
         .iter()
-        .filter(|r| Layout::takes(&mut room, r.end - r.start))
+        .filter(|r| Layout::takes(&mut room, r.end.saturating_sub(r.start)))
     {
         for a in (r.start..r.end)
             .step_by(PAGE)

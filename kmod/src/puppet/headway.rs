@@ -28,7 +28,7 @@ impl Puppet {
     pub(super) fn perform(self: &Arc<Self>, act: &mut Act) -> Result<Next> {
         {
             let mut i = self.inner.lock();
-            (i.steps, i.acts) = (i.steps + 1, true);
+            (i.steps, i.acts) = (i.steps.wrapping_add(1), true);
         }
         let next = as_64_bit(|| act(self));
         self.inner.lock().acts = false;

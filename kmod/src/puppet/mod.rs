@@ -20,16 +20,19 @@
 //!
 //! Lock order: no other lock is held when a puppet's `inner` is taken, and it is held only briefly.
 
+mod area;
 mod headway;
 mod order;
 
+pub use area::{area_bytes, slots_bytes, SCRATCH_BYTES, STACK_BYTES};
 pub use headway::headway_of;
 pub use order::{act_of, Act, Chain, Expect, Next, Order, Syscall, ORDER_MS, ROOM};
 
+use self::area::Addresses;
 use self::order::Job;
 use crate::base::line::Line;
 use crate::procfs::text::Text;
-use crate::sys::mm::{Parked, PAGE64};
+use crate::sys::mm::Parked;
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::sync::wait::{signal_pending, Until, WaitQueue, Woken};
@@ -37,14 +40,6 @@ use crate::sys::sync::work::Hold;
 use crate::sys::task::{self, Action, SigInfo, TaskRef, When};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
-/// Size of a thread's slot. The lower half is scratch memory; the stack grows down from the top.
-pub const SLOT_BYTES: u64 = 32 * 1024;
-/// Size of the scratch memory in a slot, which orders may use.
-pub const SCRATCH_BYTES: u64 = 16 * 1024;
-/// Offset of the signal handler's address on the park page.
-const HANDLER: u64 = 0x100;
-/// Offset of the restorer's address, to which nothing ever returns.
-const RESTORER: u64 = 0x200;
 /// SIGCHLD in a mask. A deputy with children ignores it, so that they leave no zombies, but has to forward one that somebody sends.
 const CHILD_SIGNAL: u64 = 1 << (crate::linux::SIGCHLD - 1);
 const SA_SIGINFO: u64 = 4;
@@ -194,19 +189,17 @@ impl Puppet {
 
     fn addresses(&self) -> Addresses {
         let i = self.inner.lock();
-        let slot = i.base + 2 * PAGE64 + i.slot * SLOT_BYTES;
-        Addresses {
-            syscall: i.base + PAGE64 - 2,
-            park: i.base + PAGE64,
-            handler: i.base + PAGE64 + HANDLER,
-            scratch: slot,
-            stack: slot + SLOT_BYTES - 256,
-        }
+        Addresses::new(i.base, i.slot)
     }
 
     /// Its scratch memory.
     pub fn scratch(&self) -> u64 {
         self.addresses().scratch
+    }
+
+    /// An address in its scratch memory.
+    pub fn scratch_at(&self, offset: u64) -> u64 {
+        self.scratch().saturating_add(offset)
     }
 
     /// Where its stack starts.
@@ -226,7 +219,7 @@ impl Puppet {
         task::set_all_actions(&Action {
             handler: a.handler,
             flags: SA_SIGINFO | SA_RESTORER | SA_NODEFER,
-            restorer: a.park + RESTORER,
+            restorer: a.restorer,
             // One signal at a time, because the frame of a second one would hide the first.
             mask: !0,
         });
@@ -385,8 +378,10 @@ impl Puppet {
             }
         }
         task::set_mask(mask, None);
-        self.inner.lock().steps += 1;
-        self.inner.lock().call = (nr, args);
+        {
+            let mut i = self.inner.lock();
+            (i.steps, i.call) = (i.steps.wrapping_add(1), (nr, args));
+        }
         self.inner.lock().calling = Some(o.clone());
         let a = self.addresses();
         task::puppet_call(
@@ -425,7 +420,7 @@ impl Puppet {
                 ax as i64
             );
         }
-        *at += 1;
+        *at = at.saturating_add(1);
         let more = r.is_ok() && *at < calls.len();
         drop(s);
         if more {
@@ -560,14 +555,6 @@ pub fn describe(text: &mut Text<'_>) {
             text.line(format_args!("  then for {line}"));
         }
     }
-}
-
-struct Addresses {
-    syscall: u64,
-    park: u64,
-    handler: u64,
-    scratch: u64,
-    stack: u64,
 }
 
 /// Handles a fault on a park page. No locks are held.

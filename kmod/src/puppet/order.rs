@@ -2,6 +2,7 @@
 
 //! Orders to puppets: what they contain, and how other tasks give, await and withdraw them.
 
+use super::area::Addresses;
 use super::{interrupt, puppets, Inner, Puppet};
 use crate::base::line::Line;
 use crate::base::mailbox::mailbox;
@@ -218,7 +219,8 @@ impl Orders for Puppet {
             let i = p.inner.lock();
             let is_same =
                 [i.call.0, nr::RESTART_SYSCALL].contains(&number) && i.call.1 == arguments;
-            i.calling.is_some() && !i.is_exposed && ip == i.base + PAGE64 && is_same
+            let park = Addresses::new(i.base, i.slot).park;
+            i.calling.is_some() && !i.is_exposed && ip == park && is_same
         };
         // Hardly any other call ends where a page does, so these take no lock.
         ip % PAGE64 == 0 && puppets::peek(task::tid().into(), is_its) == Some(true)
@@ -313,7 +315,7 @@ impl Puppet {
         let (mut left_ms, mut before) = (ORDER_MS, None);
         while left_ms > 0 && self.wait_for(o, LOOK_MS) == Woken::Timeout {
             let now = Some(self.headway());
-            left_ms = if now == before { left_ms } else { ORDER_MS } - LOOK_MS;
+            left_ms = if now == before { left_ms } else { ORDER_MS }.saturating_sub(LOOK_MS);
             before = now;
         }
     }

@@ -27,7 +27,7 @@ impl Builder<'_> {
                 Argument::Number(n) => *value = *n,
                 Argument::Bytes(bytes) if bytes.len() >= MAX_PATH_BYTES => return Err(EBADMSG),
                 Argument::Bytes(bytes) => {
-                    *value = scratch + data.len() as u64;
+                    *value = scratch.saturating_add(data.len() as u64);
                     data.extend_from_slice(bytes, GFP_KERNEL)?;
                     data.push(0, GFP_KERNEL)?;
                 }

@@ -5,7 +5,7 @@
 use super::super::flags::VM_SHARED;
 use super::add;
 use crate::sys::fs::file::Held;
-use crate::sys::mm::{Memory, Vma, PAGE};
+use crate::sys::mm::{Memory, Vma, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use kernel::rbtree::RBTree;
@@ -61,8 +61,11 @@ impl Area {
 
     /// Calls `f` with the addresses of those parts of a mapping whose contents no image has yet.
     fn write_pages(&mut self, v: &Vma, mut f: impl FnMut(u64, u64) -> Result) -> Result {
-        let address = |page: u64| v.start + (page - v.pgoff) * PAGE as u64;
-        let end = v.pgoff + (v.end - v.start) / PAGE as u64;
+        let address = |page: u64| {
+            let offset = page.checked_sub(v.pgoff)?.checked_mul(PAGE64)?;
+            v.start.checked_add(offset)
+        };
+        let end = end_page(v);
         let mut at = v.pgoff;
         while at < end {
             let has = |w: &&(u64, u64)| w.0 <= at && at < w.1;
@@ -72,12 +75,18 @@ impl Area {
             }
             let next = self.written.iter().map(|w| w.0).filter(|start| *start > at);
             let stop = next.min().unwrap_or(end).min(end);
-            f(address(at), address(stop))?;
+            f(address(at).ok_or(EINVAL)?, address(stop).ok_or(EINVAL)?)?;
             self.written.push((at, stop), GFP_KERNEL)?;
             at = stop;
         }
         Ok(())
     }
+}
+
+/// The page of its file before which a mapping ends.
+fn end_page(v: &Vma) -> u64 {
+    let pages = v.end.saturating_sub(v.start) / PAGE64;
+    v.pgoff.saturating_add(pages)
 }
 
 /// All of them.
@@ -97,13 +106,13 @@ impl Areas {
     /// `ENOMEM`.
     pub(super) fn note(&mut self, tid: u32, v: &Vma) -> Result<bool> {
         let shared = Shared::of(v);
-        let pages = v.pgoff.saturating_add((v.end - v.start) / PAGE as u64);
+        let pages = end_page(v);
         let writes = u32::from(v.flags & VM_SHARED != 0);
         let inode = Shared::Inode((v.major, v.minor), v.ino);
         add(&mut self.writers, inode, writes)?;
         if let Some(a) = self.find_mut(v) {
             a.pages = a.pages.max(pages);
-            a.writers += writes;
+            a.writers = a.writers.saturating_add(writes);
             return Ok(false);
         }
         self.places
@@ -138,7 +147,7 @@ impl Areas {
 
     /// The number of a file.
     pub(super) fn number_of(&self, shared: Shared) -> Option<u32> {
-        Some(*self.places.get(&shared)? as u32 + 1)
+        (*self.places.get(&shared)? as u32).checked_add(1)
     }
 
     /// Calls `f` with the addresses of those parts of a mapping whose contents no image has yet.

@@ -147,7 +147,7 @@ impl Copies {
     ) -> Judged<u32> {
         let is_it = |c: &Copied| (c.id, &*c.path, c.is_cache) == (of.id, of.path, of.is_cache);
         if let Some(k) = self.all.iter().rposition(is_it) {
-            return Ok(FIRST_NUMBER + k as u32);
+            return Ok(FIRST_NUMBER.saturating_add(k as u32));
         }
         let file = holder.file().ok_or(ESRCH)?;
         if !file.is_regular() || file.is_on_fuse() {
@@ -165,7 +165,7 @@ impl Copies {
             let why: KVec<u8> = joined(&[b"the target would need a copy of ", of.path])?;
             return Err(Refusal::named(Reason::TooLarge, 0, &why));
         }
-        let number = FIRST_NUMBER + self.all.len() as u32;
+        let number = FIRST_NUMBER.saturating_add(self.all.len() as u32);
         let head = OwnFile {
             number,
             kind: OwnKind::Copy as u32,

@@ -53,7 +53,7 @@ impl OwnFiles {
             };
             let entries = entries_of(&o.file, holders, &descriptors);
             o.epoll_entries = entries.map_err(|e| o.refusal(e))?;
-            count += o.epoll_entries.len();
+            count = o.epoll_entries.len().saturating_add(count);
             Limit::EPOLL_ENTRIES.judge(count)?;
             meter.count(size_of_val(o.epoll_entries.as_slice()))?;
             for w in o.epoll_entries.iter_mut() {

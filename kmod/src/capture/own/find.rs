@@ -220,7 +220,7 @@ impl OwnFiles {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;
             }
-            Limit::FILES.judge(own.open.len() + 1)?;
+            Limit::FILES.judge(own.open.len().saturating_add(1))?;
             let one = Open {
                 has_shared_name: kind == OwnKind::Memory && f.file.has_shared_name(),
                 copy: together.copy_of(&f.file),
@@ -283,9 +283,9 @@ impl OwnFiles {
     ) -> Judged<bool> {
         let known = self.known.get(&look.key).copied().unwrap_or(0);
         // The list of open files has a reference, too.
-        let mine = known + 1;
+        let mine = known.saturating_add(1);
         let is_alone = look.uses == mine;
-        let may_be_alone = (mine..=mine + self.busy).contains(&look.uses);
+        let may_be_alone = (mine..=mine.saturating_add(self.busy)).contains(&look.uses);
         let has_error = || f.file.as_socket().is_some_and(|s| s.has_error());
         // Errors of sockets came with the same version of the protocol.
         let takes_errors = together.target.has(since::DATAGRAMS);
@@ -409,7 +409,7 @@ impl OwnFiles {
                 let identity = d.file.identity();
                 let place = known.get(&identity).copied();
                 if let Some(f) = place.and_then(|k| found.get_mut(k)) {
-                    f.descriptors += 1;
+                    f.descriptors = f.descriptors.saturating_add(1);
                     self.note_signals_again(&d.file, *pid, d.fd)?;
                     continue;
                 }
@@ -561,7 +561,7 @@ impl OwnFiles {
             if let Some((o, leads)) = terminal_of(t).and_then(|t| Some((terminals.get(&t.0)?, t.1)))
             {
                 let one = Session {
-                    number: o.number - o.own.end + 1,
+                    number: o.first_number().saturating_add(1),
                     pid: *pid,
                     leads: leads.into(),
                     reserved: 0,

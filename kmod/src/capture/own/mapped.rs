@@ -58,7 +58,8 @@ impl Mapped {
         };
         if file.is_written() {
             // This function has a reference, too.
-            let uses = file.own().uses.saturating_sub(1 + v.file_vmas);
+            let known = v.file_vmas.saturating_add(1);
+            let uses = file.own().uses.saturating_sub(known);
             add(&mut self.idle, inode, u32::from(uses == 0))?;
             self.other_uses
                 .try_create_and_insert(v.file_key, uses, GFP_KERNEL)?;
@@ -99,7 +100,8 @@ impl OwnFiles {
 
     /// Whether the private pages of a mapping go into the image because its file may be truncated, which has to discard them.
     pub(crate) fn takes_pages_of(&mut self, v: &Vma) -> bool {
-        let pages = self.mapped.pages + (v.end - v.start) / PAGE64;
+        let more = v.end.saturating_sub(v.start) / PAGE64;
+        let pages = self.mapped.pages.saturating_add(more);
         let takes = pages <= MAX_PAGES && self.shown_in(v).is_some();
         if takes {
             self.mapped.pages = pages;

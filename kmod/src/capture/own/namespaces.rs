@@ -246,7 +246,10 @@ impl OwnFiles {
                 OwnKind::Memory | OwnKind::Terminal | OwnKind::Again if !o.has_shared_name => {}
                 OwnKind::Path | OwnKind::Fifo | OwnKind::NodeFile | OwnKind::Socket => {
                     // A pair is created by the number of its first end, which may be closed.
-                    let number = o.number - if network == 0 { 0 } else { o.own.end };
+                    let number = match network {
+                        0 => o.number,
+                        _ => o.first_number(),
+                    };
                     plan.add(
                         SandboxPart::Open,
                         &[number, mounts, network].map(u64::from),

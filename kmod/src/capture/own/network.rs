@@ -108,7 +108,8 @@ impl OwnFiles {
         };
         // There is a record also without sockets.
         part(&head, &[])?;
-        for some in states.chunks(MAX_RECORD_BYTES - size_of::<NetworkPart>()) {
+        const PART_BYTES: usize = MAX_RECORD_BYTES - size_of::<NetworkPart>();
+        for some in states.chunks(PART_BYTES) {
             part(&head, some)?;
         }
         Ok(())

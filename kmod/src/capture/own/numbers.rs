@@ -17,7 +17,7 @@ impl OwnFiles {
         for o in self.open.iter().filter(|o| o.own.pair != 0) {
             let more = [u32::from(o.own.end == 0), u32::from(o.own.end != 0)];
             match pairs.get_mut(&o.own.pair) {
-                Some(n) => *n = [n[0] + more[0], n[1] + more[1]],
+                Some(n) => *n = [n[0].saturating_add(more[0]), n[1].saturating_add(more[1])],
                 None => {
                     pairs.try_create_and_insert(o.own.pair, more, GFP_KERNEL)?;
                 }
@@ -31,7 +31,7 @@ impl OwnFiles {
                     OwnKind::Fifo => true,
                     _ => *first <= 1 && *second <= 1,
                 };
-                is_sound && first + second == o.own.files
+                is_sound && first.checked_add(*second) == Some(o.own.files)
             }
             None => true,
         });
@@ -83,7 +83,7 @@ impl OwnFiles {
 
     /// The numbers of areas come first. Each other file has two, for its ends.
     pub(super) fn number(&mut self) -> Result {
-        let mut next = self.areas.all.len() as u32 + 1;
+        let mut free = (self.areas.all.len() as u32..u32::MAX).skip(1).step_by(2);
         let mut inodes = RBTree::<Shared, u32>::new();
         for k in 0..self.open.len() {
             let Some(o) = self.open.get(k) else { continue };
@@ -92,11 +92,8 @@ impl OwnFiles {
             let other = o.other.and_then(|k| self.open.get(k));
             let number = match (area, other.filter(|o| o.number != 0)) {
                 (Some(number), _) if first.is_none() => number,
-                (_, Some(other)) => other.number - other.own.end + o.own.end,
-                _ => {
-                    next += 2;
-                    next - 2 + o.own.end
-                }
+                (_, Some(other)) => other.first_number().saturating_add(o.own.end),
+                _ => free.next().ok_or(E2BIG)?.saturating_add(o.own.end),
             };
             if matches!(o.shared, Shared::Inode(..)) && first.is_none() {
                 inodes.try_create_and_insert(o.shared, number, GFP_KERNEL)?;

@@ -59,7 +59,7 @@ impl OwnFiles {
         let open = self
             .open
             .iter()
-            .map(|o| (o.number - o.own.end, o.kind, &o.file));
+            .map(|o| (o.first_number(), o.kind, &o.file));
         let read = self
             .read
             .iter()

@@ -83,9 +83,9 @@ impl Queues {
         places: &mut RBTree<usize, usize>,
     ) -> Judged<()> {
         self.waiting.clear();
-        let (open, mut next) = (found.len(), 0);
+        let (open, mut next) = (found.len(), 0usize);
         while let Some(f) = found.get(next) {
-            next += 1;
+            next = next.saturating_add(1);
             let (socket, pid, fd, stays) = (f.file.identity(), f.pid, f.fd, self.stays(&f.file));
             let files = match f.file.queued(false) {
                 Err(e) if e == EBUSY || e == EOPNOTSUPP => return Err(refusal(pid, fd)),
@@ -114,7 +114,7 @@ impl Queues {
                 };
                 self.waiting.push(one, GFP_KERNEL)?;
                 if let Some(known) = found.get_mut(place) {
-                    known.descriptors += 1;
+                    known.descriptors = known.descriptors.saturating_add(1);
                     continue;
                 }
                 places.try_create_and_insert(file.identity(), place, GFP_KERNEL)?;

@@ -95,7 +95,7 @@ impl OwnFiles {
                 let one = Read {
                     log: log_of(&file, connects),
                     file,
-                    number: FIRST_NUMBER + self.read.len() as u32,
+                    number: FIRST_NUMBER.saturating_add(self.read.len() as u32),
                     regular,
                 };
                 self.read.push(one, GFP_KERNEL)?;
@@ -124,7 +124,7 @@ impl OwnFiles {
         let (path, look) = (path.get(..n).unwrap_or_default(), file.own());
         let is_cache = maps_cache(t, look.key, path)?;
         // Others would share its position. The caller has a reference, too.
-        let is_alone = self.known.get(&look.key).map(|n| n + 1) == Some(look.uses);
+        let is_alone = self.known.get(&look.key).and_then(|n| n.checked_add(1)) == Some(look.uses);
         let is_local = matches!(
             OwnKind::from_u32(look.kind),
             Some(OwnKind::Path | OwnKind::Memory)
@@ -146,7 +146,7 @@ impl OwnFiles {
             if is_generated || data_bytes(&a) > MAX_READ_BYTES.min(*room) {
                 return Ok(None);
             }
-            *room -= data_bytes(&a);
+            *room = room.saturating_sub(data_bytes(&a));
         }
         Ok(Some(Regular {
             id: (a.dev_major.get(), a.dev_minor.get(), a.ino.get()),

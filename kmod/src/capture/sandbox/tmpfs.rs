@@ -70,7 +70,7 @@ fn list(file: &Held, path: &[u8], to: &mut KVVec<(Held, KVec<u8>)>, plan: &mut P
         .split(|b| *b == b'/')
         .filter(|name| !matches!(*name, b"" | b"." | b".."))
     {
-        plan.files += 1;
+        plan.files = plan.files.saturating_add(1);
         if plan.files > MAX_FILES {
             return Err(E2BIG);
         }
@@ -103,7 +103,7 @@ fn add(file: &Held, path: &[u8], plan: &mut Plan) -> Result {
     let open = file.again(flag::LARGE | flag::NONBLOCK | NO_ATIME)?;
     let mut part = KVVec::of_zeros(PART_BYTES.min(bytes as usize))?;
     for offset in (0..bytes).step_by(PART_BYTES) {
-        part.truncate((bytes - offset) as usize);
+        part.truncate(bytes.saturating_sub(offset) as usize);
         if open.read(&mut part, offset as i64)? != part.len() {
             return Err(EIO);
         }
