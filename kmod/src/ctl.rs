@@ -231,7 +231,7 @@ fn handle(req: &Request<'_>) -> Result {
         }
         Cmd::Strangers => {
             let uids = a.bytes(Attr::Uids)?;
-            if uids.len() > uapi::MAX_STRANGERS * size_of::<u32>() {
+            if uids.len() > size_of::<[u32; uapi::MAX_STRANGERS]>() {
                 return Err(E2BIG);
             }
             strangers::set(a.node(Attr::Peer)?, records(uids)?)?;
@@ -298,10 +298,7 @@ fn terminal(req: &Request<'_>, a: &Attrs<'_>) -> Result {
         ),
         Err(_) => (Attr::Terminals, kept::list(a.u32(Attr::Uids)?)?),
     };
-    let mut buf = KVVec::of_zeros(value.len() + SMALL_BYTES)?;
-    let mut w = Writer::new(&mut buf);
-    w.bytes(attr, &value)?;
-    req.answer(w.finish())
+    answer_list(req, attr, &value)
 }
 
 /// The lease that ssid asks for.
@@ -311,8 +308,9 @@ fn lease(a: &Attrs<'_>) -> Result<Lease> {
 
 /// Copies the records of an attribute.
 fn records<T: FromBytes>(bytes: &[u8]) -> Result<KVVec<T>> {
-    let mut v = KVVec::with_capacity(bytes.len() / size_of::<T>(), GFP_KERNEL)?;
-    for one in bytes.chunks(size_of::<T>()) {
+    let all = bytes.chunks(size_of::<T>());
+    let mut v = KVVec::with_capacity(all.len(), GFP_KERNEL)?;
+    for one in all {
         v.push(T::read_from_bytes(one).map_err(|_| EINVAL)?, GFP_KERNEL)?;
     }
     Ok(v)
@@ -425,7 +423,8 @@ fn why(req: &Request<'_>, a: &Attrs<'_>) -> Result {
         (judged, _) => return verdict(req, judged.err()),
     };
     let needed = room.needed.as_bytes();
-    let mut buf = KVVec::of_zeros(uapi::MAX_VALUE_BYTES + needed.len() + SMALL_BYTES)?;
+    let rest_bytes = uapi::MAX_VALUE_BYTES + SMALL_BYTES;
+    let mut buf = KVVec::of_zeros(needed.len().saturating_add(rest_bytes))?;
     let mut w = Writer::new(&mut buf);
     w.bytes(Attr::Segments, needed)?;
     w.u64(Attr::SegmentRoom, room.free_bytes)?;
@@ -485,29 +484,30 @@ fn fetch(req: &Request<'_>, a: &Attrs<'_>) -> Result {
 
 #[inline(never)]
 fn transfers(req: &Request<'_>) -> Result {
+    const MOST: usize = uapi::MAX_VALUE_BYTES / size_of::<[u64; 3]>();
     let mut sent = RBTree::new();
     for source in source::all() {
         // The report has the bytes of the members that are complete.
         let report = source.timing.report();
-        let complete = report.fetched_bytes.get() + report.pushed_bytes.get();
+        let complete = u64::saturating_add(report.fetched_bytes.get(), report.pushed_bytes.get());
         let before = sent.get(&source.migration).copied().unwrap_or(complete);
         let (fetched, pushed) = source.bytes();
-        sent.try_create_and_insert(source.migration, before + fetched + pushed, GFP_KERNEL)?;
+        let bytes = before.saturating_add(fetched).saturating_add(pushed);
+        sent.try_create_and_insert(source.migration, bytes, GFP_KERNEL)?;
     }
     let moves = sent
         .iter()
         .map(|(&(token, root), &bytes)| [token, root.into(), bytes]);
     let segments = segments::leaving_offsets().map(|(id, offset)| [id, 0, offset]);
     let mut all = KVVec::new();
-    for one in Iterator::chain(moves, segments).take(uapi::MAX_VALUE_BYTES / size_of::<[u64; 3]>())
-    {
+    for one in Iterator::chain(moves, segments).take(MOST) {
         all.push(one, GFP_KERNEL)?;
     }
     answer_list(req, Attr::Transfers, all.as_bytes())
 }
 
 fn answer_list(req: &Request<'_>, attr: Attr, bytes: &[u8]) -> Result {
-    let mut buf = KVVec::of_zeros(bytes.len() + SMALL_BYTES)?;
+    let mut buf = KVVec::of_zeros(bytes.len().saturating_add(SMALL_BYTES))?;
     let mut w = Writer::new(&mut buf);
     w.bytes(attr, bytes)?;
     req.answer(w.finish())

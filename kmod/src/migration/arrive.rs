@@ -167,7 +167,7 @@ fn release(mut all: KVVec<Arrived>, leftovers: &Leftovers) {
     // Not earlier, because signals may come meanwhile.
     leftovers.wait_for_local();
     for (k, one) in all.into_iter().enumerate() {
-        let waits = (k + 1) % AT_ONCE == 0;
+        let waits = k % AT_ONCE == AT_ONCE - 1;
         one.adopted.release(if waits { TURN_MS } else { 0 });
     }
 }

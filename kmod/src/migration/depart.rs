@@ -13,6 +13,7 @@ use super::probes::Moving;
 use super::refused::refused;
 use super::report::tell_moved;
 use super::sending::{send_contents, send_image};
+use crate::base::clock::ms_since;
 use crate::base::params::push;
 use crate::base::stat::{self, Counter};
 use crate::capture::{
@@ -211,7 +212,7 @@ fn conclude(m: &Arc<Leaving>, committed: Judged<Committed<'_>>, lull: Lull) {
 fn tell_files_closed(m: &Leaving, closers: &[Closer]) {
     let began = task::now_ns();
     for (deputy, closed) in closers {
-        let waited_ms = ((task::now_ns() - began) / 1_000_000) as u32;
+        let waited_ms = ms_since(began) as u32;
         let _ = deputy.outcome_within(closed, REMNANT_MS.saturating_sub(waited_ms));
     }
     let v = Notice::new(m.token, m.process.pid);

@@ -3,6 +3,7 @@
 //! The memory of a checkpoint is that of a fork, because no exported function copies one on write. The child never runs.
 
 use crate::base::bytes::joined;
+use crate::base::clock::in_ms;
 use crate::base::mailbox::mailbox;
 use crate::capture::Snapshot;
 use crate::image::ThreadState;
@@ -35,7 +36,7 @@ impl Drop for Fork {
 }
 
 fn wait_until(is_over: impl Fn() -> bool) {
-    let end_ns = task::now_ns() + u64::from(END_MS) * 1_000_000;
+    let end_ns = in_ms(END_MS);
     while !is_over() && task::now_ns() < end_ns {
         task::sleep_ms(1);
     }

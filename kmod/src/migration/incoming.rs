@@ -106,7 +106,7 @@ impl Arriving {
             s.image = buf;
         } else {
             let mut s = self.state.lock();
-            if s.from.is_none() || s.image.len() + chunk.len() > s.total {
+            if s.from.is_none() || s.image.len().saturating_add(chunk.len()) > s.total {
                 return Err(EINVAL);
             }
             // The first chunk has reserved the room.

@@ -346,14 +346,15 @@ impl Movers {
         }
         let mut meter = Meter::default();
         let mut images = RBTree::new();
-        let each = size_of::<Member>() + size_of::<Head>() + size_of::<image::history::Zombie>();
-        let mut bytes = size_of::<Head>() + self.members.len() * each;
+        const EACH: usize =
+            size_of::<Member>() + size_of::<Head>() + size_of::<image::history::Zombie>();
+        let mut bytes = size_of::<Head>().saturating_add(self.members.len().saturating_mul(EACH));
         let mut kin = Kin::among(self.all.iter().map(|one| &one.leader))?.into_iter();
         for (k, one) in self.all.iter_mut().enumerate() {
             let pid = one.process.pid;
             let image = one.write(m, equal, &mut own, k == 0, kin.next().flatten());
             let image = image.map_err(|r| r.of_member(pid))?;
-            bytes += image.len();
+            bytes = bytes.saturating_add(image.len());
             Limit::IMAGE_BYTES.judge(bytes)?;
             meter.count(image.len())?;
             let token = one.token;
@@ -420,7 +421,7 @@ impl Movers {
             let (one, file) = one?;
             let all = Range {
                 start: 0,
-                end: one.bytes.next_multiple_of(PAGE64),
+                end: one.bytes.checked_next_multiple_of(PAGE64).ok_or(E2BIG)?,
                 file_known: false,
             };
             let ranges = KVVec::from_elem(all, 1, GFP_KERNEL)?;

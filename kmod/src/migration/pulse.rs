@@ -43,7 +43,7 @@ impl Pulse {
     ) {
         let leader =
             |pid: u32| puppets::get(pid.into()).or_else(|| processes::get(pid.into())?.leader());
-        let mut now = headway_of(self.worker.load(Relaxed)) + bytes as u64;
+        let mut now = headway_of(self.worker.load(Relaxed)).wrapping_add(bytes as u64);
         for root in roots {
             for member in family(root).unwrap_or_default() {
                 now = now.wrapping_add(leader(member.pid).map_or(0, |p| p.headway()));

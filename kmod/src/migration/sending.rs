@@ -3,6 +3,7 @@
 //! The source of a migration sends the image, and the contents for which its target asks.
 
 use super::outgoing::{Leaving, Stage};
+use crate::base::bytes::joined;
 use crate::capture::{Judged, OwnFiles, Refusal};
 use crate::link::{self, Urgency};
 use crate::proto::migration::{Begin, Contents, CHUNK_BYTES};
@@ -22,7 +23,7 @@ pub(super) fn contents(m: &Leaving, own: &OwnFiles, number: u32, offset: u64) ->
     let (head, data) = frame.split_at_mut(HEAD_BYTES);
     let (found, bytes) = own.next_data(number, offset, data)?;
     head.copy_from_slice(wire::bytes(&Contents::new(m.token, number, found)));
-    frame.truncate(HEAD_BYTES + bytes);
+    frame.truncate(HEAD_BYTES.saturating_add(bytes));
     Ok(frame)
 }
 
@@ -62,9 +63,7 @@ pub(super) fn send_image(m: &Leaving, image: &[u8]) -> Result {
             link::wait_room(m.target, Class::Control)?;
         }
         meter.count(chunk.len())?;
-        let mut v = KVVec::with_capacity(24 + chunk.len(), GFP_KERNEL)?;
-        v.extend_from_slice(wire::bytes(&b), GFP_KERNEL)?;
-        v.extend_from_slice(chunk, GFP_KERNEL)?;
+        let v: KVVec<u8> = joined(&[wire::bytes(&b), chunk])?;
         link::send(m.target, Class::Control, kind, v, Urgency::Now)?;
         kind = Kind::ImageMore;
     }

@@ -34,7 +34,7 @@ impl<F: FnOnce() -> Result<T> + Unpin, T: Unpin> Shared<F, T> {
         let mut s = self.state.lock();
         let k = Some(s.begun).filter(|_| !s.has_failed)?;
         let job = s.jobs.get_mut(k)?.take()?;
-        s.begun += 1;
+        s.begun = s.begun.saturating_add(1);
         Some((k, job))
     }
 
@@ -44,7 +44,7 @@ impl<F: FnOnce() -> Result<T> + Unpin, T: Unpin> Shared<F, T> {
             let result = job();
             let mut s = self.state.lock();
             s.has_failed |= result.is_err();
-            s.ended += 1;
+            s.ended = s.ended.saturating_add(1);
             if let Some(place) = s.results.get_mut(k) {
                 *place = Some(result);
             }

@@ -5,9 +5,11 @@
 //! A job is held after its exec: its parent does not wait for the end of vfork(2) any more, and it has only a few pages. Any signal
 //! ends the wait, and so does the move.
 
+use crate::base::clock::in_ms;
 use crate::base::events;
 use crate::process::processes;
 use crate::proto::uapi::{Attr, Attrs, Cmd, HOLD_MS, STARTERS};
+use crate::sys::numbers::slot;
 use crate::sys::prelude::*;
 use crate::sys::probe::exits;
 use crate::sys::sync::table::table;
@@ -44,16 +46,12 @@ static PARENTS: [Parent; 251] = [const {
 static ON_UNTIL_NS: AtomicU64 = AtomicU64::new(0);
 
 fn parent(pid: u32) -> &'static Parent {
-    let place = &PARENTS[pid as usize % PARENTS.len()];
+    let place = slot(&PARENTS, pid as usize);
     if place.pid.swap(pid, SeqCst) != pid {
         place.starts.store(0, SeqCst);
         place.left_alone_until_ns.store(0, SeqCst);
     }
     place
-}
-
-fn after(ms: u32) -> u64 {
-    task::now_ns() + u64::from(ms) * 1_000_000
 }
 
 /// Whether jobs are held. Does not sleep.
@@ -109,7 +107,7 @@ fn hold(pid: u32, parent_pid: u32, starts: u32) -> Result {
 
 fn leave_alone(parent_pid: u32, ms: u32) {
     let known = parent(parent_pid);
-    known.left_alone_until_ns.store(after(ms), SeqCst);
+    known.left_alone_until_ns.store(in_ms(ms), SeqCst);
 }
 
 /// Handles [`Cmd::Hold`].
@@ -117,7 +115,7 @@ fn leave_alone(parent_pid: u32, ms: u32) {
 /// # Errors
 /// `EINVAL`, and those of [`exits::watch`].
 pub fn turn_on(a: &Attrs<'_>) -> Result {
-    ON_UNTIL_NS.store(after(a.u32(Attr::ForMs)?), SeqCst);
+    ON_UNTIL_NS.store(in_ms(a.u32(Attr::ForMs)?), SeqCst);
     if is_on() {
         exits::watch()?;
     }

@@ -5,6 +5,7 @@
 use super::incoming::Arriving;
 use super::pulse::PULSE_MS;
 use crate::adopt::Adopted;
+use crate::base::clock::ms_since;
 use crate::base::stat::{self, Counter};
 use crate::link;
 use crate::linux::SIGKILL;
@@ -96,7 +97,7 @@ fn await_memory(a: &Arriving, all: &mut [Arrived], from: NodeId, pid: u32) -> Re
     for pager in pagers() {
         loop {
             let has_all = pager.await_early(PULSE_MS)?;
-            let silent_ms = (task::now_ns() - told_ns) / 1_000_000;
+            let silent_ms = ms_since(told_ns);
             if a.is_decided() || silent_ms > STALLED_MS {
                 return Err(ECANCELED);
             }
