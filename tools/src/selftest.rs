@@ -158,6 +158,7 @@ impl Trial {
     /// What a suspend says about the kernel.
     fn finding(&self) -> Finding {
         match self.error.clone().or_else(|| self.faults()) {
+            Some(_) if let Some(why) = subject::lack_of_room() => Finding::NoRoom(why),
             Some(text) => Finding::of_error(self.reason.as_deref(), text),
             None => Finding::Passed,
         }

@@ -23,6 +23,10 @@ use unum_api::proof::{SUBJECT, SUBJECT_UID};
 use crate::ask;
 use crate::fail::Fail;
 
+/// Where its directory is made, and the room that is plenty for that.
+const PLACE: &str = "/var/tmp";
+const ROOM_BYTES: u64 = 16 << 20;
+const ROOM_FILES: u64 = 64;
 /// Longest time for its start, and for each check.
 const ANSWER_IN: Duration = Duration::from_secs(300);
 const MAX_ANSWER_BYTES: u64 = 16 << 10;
@@ -30,6 +34,14 @@ const MAX_ANSWER_BYTES: u64 = 16 << 10;
 const CHECKS: usize = 6;
 /// These wait until the program and its files are gone.
 const DEFERRED: [Signal; 3] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP];
+
+/// Why it cannot make its files, if their disk is full. A park may use all room but root's.
+pub(super) fn lack_of_room() -> Option<String> {
+    let disk = rustix::fs::statvfs(PLACE).ok()?;
+    let is_full = disk.f_blocks != 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < ROOM_BYTES
+        || disk.f_files != 0 && disk.f_favail < ROOM_FILES;
+    is_full.then(|| format!("the disk of {PLACE} is full"))
+}
 
 /// The result of one check.
 #[derive(Debug, Serialize)]
@@ -48,8 +60,8 @@ pub(super) struct Subject<'a> {
 impl<'a> Subject<'a> {
     /// Starts it with so much memory, and waits until it is ready.
     pub(super) fn start(socket: &'a Path, memory: u64) -> Result<Self, Fail> {
-        let directory = nix::unistd::mkdtemp("/var/tmp/unum-selftest.XXXXXX")
-            .map_err(|e| Fail::said(format!("cannot make a directory in /var/tmp: {e}"), ""))?;
+        let directory = nix::unistd::mkdtemp(format!("{PLACE}/unum-selftest.XXXXXX").as_str())
+            .map_err(|e| Fail::said(format!("cannot make a directory in {PLACE}: {e}"), ""))?;
         let mut command = Command::new(unum_api::helper(SUBJECT));
         command.arg(memory.to_string()).env_clear().arg(&directory);
         command.uid(SUBJECT_UID).gid(SUBJECT_UID).process_group(0);

@@ -37,8 +37,11 @@ pub(super) struct Module {
     pub signature: Option<Vec<u8>>,
 }
 
-/// The compressed files that were read, by their paths, inodes and times of change. Each status and each metric asks for them.
-static KNOWN: Mutex<BTreeMap<(PathBuf, u64, [i64; 2]), Module>> = Mutex::new(BTreeMap::new());
+/// The path, the inode and the time of change of a file.
+type Version = (PathBuf, u64, [i64; 2]);
+
+/// The compressed files that were read. Each status and each metric asks for them.
+static KNOWN: Mutex<BTreeMap<Version, Module>> = Mutex::new(BTreeMap::new());
 
 impl Module {
     fn of(file: &File) -> Self {
