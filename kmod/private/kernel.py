@@ -152,6 +152,17 @@ def unpack(kernel: Path, module: str, scratch: Path) -> Path | None:
     return elf
 
 
+def vdso_functions(elf: Path, scratch: Path) -> Iterator[tuple[str, int]]:
+    """The names and sizes of the functions in the kernel's vdso for 64-bit programs, which is an ELF file inside its own."""
+    data, vdso = elf.read_bytes(), scratch / "vdso"
+    for start in re.finditer(b"\x7fELF\x02\x01\x01\0{9}\x03\0", data):
+        image = data[start.start() :][: 1 << 16]
+        if b"__vdso_clock_gettime" in image:
+            vdso.write_bytes(image)
+            symbols = re.findall(r"^\w+ (\w+) [TW] (\w+)", run("nm", "-DS", vdso).decode(), re.M)
+            yield from ((name, int(size, 16)) for size, name in symbols)
+
+
 def read_image(elf: Path, scratch: Path) -> Binary:
     return Binary(btf_file(elf, None, scratch), kallsyms(section(elf, ".rodata", scratch)))
 
