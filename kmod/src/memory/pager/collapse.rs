@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! A huge page of which a fault has fetched a part arrives as small pages. Only user space can have the kernel collapse them.
+//! A huge page arrives as small pages on Linux 6.12, and elsewhere if a fault has fetched a part of it. Only user space can have the
+//! kernel collapse them.
 
 use super::spaces::Space;
 use super::Pager;

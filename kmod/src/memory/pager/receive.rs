@@ -12,7 +12,7 @@ use crate::proto::process::Notice;
 use crate::proto::runs::{self, HUGE_BYTES};
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::mm::charge::with_swapping;
-use crate::sys::mm::insert::NewPage;
+use crate::sys::mm::insert::{NewPage, INSERTS_HUGE};
 use crate::sys::mm::{is_zero, pages_at, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
@@ -102,14 +102,12 @@ impl Pager {
         .map(drop)
     }
 
-    /// Remembers a huge page of which a part has arrived before.
+    /// Remembers a huge page that becomes small ones: a part of it has arrived before, or this kernel takes no huge page.
     fn note_split(&self, load: &Load<'_>) -> Result {
         let whole = load.range.clone();
-        let Some(page) = load
-            .huge
-            .as_ref()
-            .filter(|_| self.inner.lock().arrived.gap(whole.clone()).as_ref() != Some(&whole))
-        else {
+        let Some(page) = load.huge.as_ref().filter(|_| {
+            !INSERTS_HUGE || self.inner.lock().arrived.gap(whole.clone()).as_ref() != Some(&whole)
+        }) else {
             return Ok(());
         };
         if let Some(index) = page
