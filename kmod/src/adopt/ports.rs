@@ -6,7 +6,6 @@ use super::root::Root;
 use crate::image::Creds;
 use crate::link::gate;
 use crate::link::tape::{playing, Tape};
-use crate::sys::errno::EADDRINUSE;
 use crate::sys::fs::file::Held;
 use crate::sys::net::ends::{Connection, Connections, Stage};
 use crate::sys::net::ports::{Ports, Saved};

@@ -51,7 +51,7 @@ pub(super) fn refused(errno: u32, step: u64, path: &[u8]) -> Refusal {
         let text = text.as_ref().map_or(path, |text| text.to_bytes());
         return Refusal::named(Reason::TargetRefused, errno.into(), text);
     }
-    if is(&crate::sys::errno::EADDRINUSE) {
+    if is(&EADDRINUSE) {
         let port = BStr::from_bytes(if path.is_empty() { b"a port" } else { path });
         let text = CString::try_from_fmt(fmt!("it cannot bind {port}"));
         let text = text.as_ref().map_or(path, |text| text.to_bytes());

@@ -9,7 +9,6 @@
 use super::futex::{carry_out, wake_missed, wake_others};
 use super::waiters;
 use crate::dsm::futex::{FutexOrder, Word};
-use crate::sys::errno::ENOSYS;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::{vma, PAGE64};
 use crate::sys::prelude::*;

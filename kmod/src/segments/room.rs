@@ -9,7 +9,6 @@ use crate::base::bytes::joined;
 use crate::dsm::wire::Op;
 use crate::proto::id::NodeId;
 use crate::proto::wire;
-use crate::sys::errno::EXFULL;
 use crate::sys::mm::segment::free_pages;
 use crate::sys::prelude::*;
 use zerocopy::little_endian::U64;

@@ -5,7 +5,6 @@
 
 mod c;
 mod compat;
-pub mod errno;
 pub mod fs;
 pub mod ipc;
 pub mod lz4;

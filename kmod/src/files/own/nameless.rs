@@ -7,7 +7,6 @@ use super::Creator;
 use crate::base::bytes::joined;
 use crate::image::MemoryState;
 use crate::proto::file::{flag, SetAttr};
-use crate::sys::errno::EDQUOT;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task;

@@ -249,5 +249,6 @@ pub fn is_inside_call() -> bool {
     ];
     let number = syscall::number() as u32;
     let has_other_numbers = syscall::is_compat() || number >> 30 == 1;
-    syscall::result() == -i64::from(c::ENOSYS) && (CALLS.contains(&number) || has_other_numbers)
+    syscall::result() == i64::from(ENOSYS.to_errno())
+        && (CALLS.contains(&number) || has_other_numbers)
 }

@@ -21,7 +21,6 @@ pub mod timeout;
 use self::socket::Sock;
 use self::tcp::Tcp;
 use crate::sys::c;
-use crate::sys::errno::ENOTSOCK;
 use crate::sys::fs::file::{length, Held};
 use crate::sys::prelude::*;
 use kernel::alloc::Allocator;

@@ -8,7 +8,6 @@ use super::inet::{save_all, stage_of, Inet};
 use super::namespace::Network;
 use crate::proto::uapi::NewName;
 use crate::sys::c;
-use crate::sys::errno::EADDRINUSE;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use kernel::error::to_result;

@@ -224,6 +224,9 @@ int ssi_socket_set(struct file *f, const struct ssi_socket_end *e)
 	WRITE_ONCE(sk->sk_rcvtimeo, ssi_timeout_of(e->rcvtimeo_ms));
 	WRITE_ONCE(sk->sk_sndtimeo, ssi_timeout_of(e->sndtimeo_ms));
 	release_sock(sk);
+	/* Not every kernel can refuse files. */
+	if (ssi_accepts(sk) != (u8)e->accepts)
+		return -EOPNOTSUPP;
 	return e->shutdown & SHUTDOWN_MASK ? kernel_sock_shutdown(s, (e->shutdown & SHUTDOWN_MASK) - 1) : 0;
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* The bindings of Linux 7.2 misplace fields of namespaces, so these are read in C. */
+/* bindgen can misplace fields of namespaces, so these are read in C. */
 #include <linux/nsproxy.h>
 #include <linux/utsname.h>
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* The bindings of Linux 7.2 misplace what follows the struct ns_common of a user namespace. */
+/* bindgen can misplace what follows the struct ns_common of a namespace, so these fields are read in C. */
 #include <linux/ipc_namespace.h>
 #include <linux/time_namespace.h>
 #include <linux/utsname.h>

@@ -4,7 +4,6 @@
 //! system calls that do the same. Those are not exported, so these functions call what is below them, with the same checks.
 
 use crate::sys::c;
-use crate::sys::errno::ENOTSOCK;
 use crate::sys::fs::file::{length, user_read};
 use crate::sys::mm::caller::Caller;
 use crate::sys::prelude::*;

@@ -14,7 +14,6 @@ use crate::proto::file::{
 };
 use crate::proto::id::NodeId;
 use crate::proto::wire;
-use crate::sys::errno::{ENOTSOCK, ESTALE};
 use crate::sys::fs::file::{user_read, Held};
 use crate::sys::net::filter::INSTRUCTION_BYTES;
 use crate::sys::net::message::Returned;

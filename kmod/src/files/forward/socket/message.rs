@@ -7,7 +7,6 @@ use super::call::{Remote, FULL_MS};
 use super::{joined, passed};
 use crate::linux::{MSG_ERRQUEUE, MSG_FASTOPEN, MSG_PEEK, MSG_TRUNC, POLLIN, POLLOUT, POLLPRI};
 use crate::proto::file::{ControlMessages, SocketOp, MAX_CONTROL_BYTES, MAX_MESSAGE_BYTES};
-use crate::sys::errno::{EALREADY, EHOSTUNREACH, ENETUNREACH};
 use crate::sys::fs::file::Held;
 use crate::sys::net::message::{Incoming, Outgoing, Returned};
 use crate::sys::net::proxy::ForwardedSocket;

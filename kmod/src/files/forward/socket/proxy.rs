@@ -8,7 +8,6 @@ use super::{put, IFCONF_BYTES};
 use crate::files::forward::guest::Proxy;
 use crate::linux::{POLLIN, POLLOUT, SIGPIPE};
 use crate::proto::file::{Attr, SocketOp, MAX_CONTROL_BYTES};
-use crate::sys::errno::EALREADY;
 use crate::sys::fs::file::{raise, user_read, Forwarded};
 use crate::sys::net::filter::{INSTRUCTION_BYTES, MAX_FILTER_BYTES};
 use crate::sys::net::message::{Incoming, OptionValue, Outgoing, Returned};

@@ -9,7 +9,6 @@
 use super::{Learned, Operations, TMPFS_FOPS};
 use crate::sys::c;
 use crate::sys::compat::{Maps, NewMapping};
-use crate::sys::errno::EIDRM;
 use crate::sys::fs::file::{replace_fops, Held, Table};
 use crate::sys::fs::segment;
 use crate::sys::mm::vma::{self, VmArea};
