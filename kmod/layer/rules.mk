@@ -53,7 +53,7 @@ $(out)/libzerocopy_derive.so: $(rust)/zerocopy-derive/lib.rs $(parsers)
 layer = $(addprefix $(obj)/layer/rust/,$(addsuffix .o,$(1)))
 quiet_cmd_layer = RUSTC   $@
       cmd_layer = OBJTREE=$(out)/.. CARGO_PKG_VERSION=0.8.54 $(RUSTC) $(crate-flags) --cap-lints=allow $(own-flags) \
-	--crate-name=$(basename $(@F)) --emit=obj=$@,metadata=$(out)/lib$(basename $(@F)).rmeta $(filter %/lib.rs $(rust)/%.rs,$^) \
+	--crate-name=$(basename $(@F)) --emit=obj=$@,metadata=$(out)/lib$(basename $(@F)).rmeta $(filter-out %_generated.rs,$(filter %.rs,$^)) \
 	$(after) $(cmd_objtool)
 $(call layer,$(crates)): $(out)/target.json FORCE
 	$(call if_changed,layer)

@@ -7,9 +7,9 @@
 #include <linux/rbtree.h>
 #include <linux/uaccess.h>
 #include "sys/compat.h"
-#include "generated/private/epitem.h"
 #include "../../../private/copies.h"
 #include "file.h"
+#include "generated/private/epitem.h"
 
 /* The bits of an entry that are no events. */
 #define MODES (EPOLLWAKEUP | EPOLLONESHOT | EPOLLET | EPOLLEXCLUSIVE)
