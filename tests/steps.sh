@@ -3,7 +3,7 @@
 #
 # Runs functions of a script as tests, and gives them the directory $scratch. Source it after vm/lib/common.sh.
 
-scratch=$(mktemp -d -p /var/tmp)
+scratch=$(mktemp -d -p "$UNUM_CACHE")
 trap 'rm -rf "$scratch"' EXIT
 
 # fails TEXT COMMAND... - the command must fail, and say this.

@@ -22,7 +22,7 @@ make_archive() {
     host_packages dpkg-dev
     packages=$("$TOP/vm/archive" packages "$release")
     mkdir -p "$dir/meta/DEBIAN"
-    cp --reflink=auto "$packages"/*.deb "$dir/"
+    cp --link "$packages"/*.deb "$dir/"
     for kind in image headers; do
         printf '%s\n' "Package: linux-$kind-amd64" "Version: ${release%-amd64}" 'Architecture: amd64' 'Maintainer: Nobody' \
             "Depends: linux-$kind-$release" "Description: stands for Debian's metapackage" >"$dir/meta/DEBIAN/control"

@@ -15,12 +15,13 @@ build_server() {
         die "mmdebstrap failed: see its lines above; the mirror must be reachable"
 }
 
-# new_server ROOT - makes such a tree. It knows no archive.
+# new_server ROOT - makes such a tree, on the file system of the cache. It knows no archive.
 new_server() {
     local root=$1 tree kernel='/usr/lib/modules/*/kernel'
     host_packages mmdebstrap debian-archive-keyring
     tree=$(cached server "$(key_of -- "${SERVER_PACKAGES[*]}" "$(declare -f build_server)")" build_server)
-    cp -a --reflink=auto "$tree" "$root"
+    copy_tree "$tree" "$root"
+    cp -a --remove-destination "$tree/etc" "$root/"
     rm "$root/etc/apt/sources.list"
     # With the modules for all hardware and all file systems, an emulated machine needs many minutes to install a kernel.
     {
