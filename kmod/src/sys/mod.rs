@@ -5,7 +5,6 @@
 
 mod c;
 mod compat;
-pub mod errno;
 pub mod fs;
 pub mod ipc;
 pub mod lz4;
@@ -13,6 +12,7 @@ pub mod mm;
 mod modules;
 pub mod net;
 pub mod nr;
+pub mod numbers;
 pub mod prelude;
 pub mod probe;
 pub mod spare;

@@ -4,7 +4,6 @@
 //! system calls that do the same. Those are not exported, so these functions call what is below them, with the same checks.
 
 use crate::sys::c;
-use crate::sys::errno::ENOTSOCK;
 use crate::sys::fs::file::{length, user_read};
 use crate::sys::mm::caller::Caller;
 use crate::sys::prelude::*;
@@ -27,6 +26,13 @@ pub struct Returning {
     pub arguments: [u64; 6],
     /// For recvmsg(2): `msg_controllen` before the call, or 0 if that is not known.
     pub control_room: u64,
+}
+
+impl Returning {
+    /// Counts further bytes or messages in its result.
+    pub fn add(&mut self, more: u64) {
+        self.result = self.result.saturating_add(more);
+    }
 }
 
 /// An open file.
@@ -321,7 +327,7 @@ impl Caller {
             c::iov_iter_truncate(iter, end);
             c::iov_iter_advance(iter, skip as usize);
             if file.socket().is_none() {
-                let quiet = c::RWF_NOSIGNAL * u32::from(c.flags & c::MSG_NOSIGNAL != 0);
+                let quiet = c::RWF_NOSIGNAL.saturating_mul((c.flags & c::MSG_NOSIGNAL != 0).into());
                 return match c.is_write {
                     true => count(c::vfs_iter_write(f, iter, null_mut(), quiet as c_int))
                         .inspect(|n| c::add_wchar(current(), *n as isize)),
@@ -365,13 +371,16 @@ impl Caller {
             let n = m.receive(&file, control, room, c.flags)?;
             if name_at != 0 {
                 let length = m.header.msg_namelen;
-                user_write(name_at, &name[..name_room.min(length as usize)])?;
+                user_write(
+                    name_at,
+                    name.get(..name_room.min(length as usize)).ok_or(EINVAL)?,
+                )?;
                 user_write(field!(at, msg_namelen), length.as_bytes())?;
             }
             return m.report(at, control).map(|()| n);
         }
         if name_room != 0 {
-            user_read(&mut name[..name_room], name_at)?;
+            user_read(name.get_mut(..name_room).ok_or(EINVAL)?, name_at)?;
             (m.header.msg_name, m.header.msg_namelen) =
                 (name.as_mut_ptr().cast(), name_room as i32);
         }
@@ -467,6 +476,8 @@ impl Caller {
             left
         };
         kernel::task::might_sleep();
-        (left < n).then(|| (n - left) as u64).ok_or(EFAULT)
+        (left < n)
+            .then(|| n.saturating_sub(left) as u64)
+            .ok_or(EFAULT)
     }
 }

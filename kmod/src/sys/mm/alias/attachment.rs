@@ -9,7 +9,6 @@
 use super::{Learned, Operations, TMPFS_FOPS};
 use crate::sys::c;
 use crate::sys::compat::{Maps, NewMapping};
-use crate::sys::errno::EIDRM;
 use crate::sys::fs::file::{replace_fops, Held, Table};
 use crate::sys::fs::segment;
 use crate::sys::mm::vma::{self, VmArea};
@@ -191,7 +190,7 @@ pub fn detach_part(address: u64, attached: &mut Option<Held>) -> Result {
     let memory = vma::lock_current().ok_or(EINTR)?;
     let part = memory.areas(address).find(is_part).ok_or(EINVAL)?;
     *attached = attached.take().or_else(|| part.with_file(Held::clone));
-    let (start, bytes) = (part.start(), part.end() - part.start());
+    let (start, bytes) = (part.start(), (part.start()..part.end()).length());
     drop(memory);
     // SAFETY: The caller has memory, which it has not locked.
     kernel::error::to_result(unsafe { c::vm_munmap(start as usize, bytes as usize) })
