@@ -2,6 +2,7 @@
 /* What the Rust layer knows of the kernel. It stands for rust/bindings/bindings_helper.h, which also has all drivers. */
 #include "../bindings/kernel.h"
 #include "sys/compat.h"
+#include <linux/blk-mq.h>
 #include <linux/errname.h>
 #include <linux/moduleparam.h>
 #include <linux/pid_namespace.h>
