@@ -11,6 +11,7 @@
 #include <linux/fsnotify.h>
 #include <linux/ftrace.h>
 #include <linux/io_uring_types.h>
+#include <linux/magic.h>
 #include <linux/migrate.h>
 #include <linux/namei.h>
 #include <linux/pid_namespace.h>
@@ -161,14 +162,14 @@ static inline int ssi_mkdir(const struct path *above, struct dentry **new, umode
 #define SSI_REVALIDATE_ARGUMENTS(dentry, flags) dentry, flags
 #endif
 
-/* Whether the directory of a tmpfs has this name, even if it is hidden. */
-static inline bool ssi_is_tmpfs_name(const struct dentry *name)
+/* Whether a directory in memory has this name, even if it is hidden. Only names in a tmpfs are hidden. */
+static inline bool ssi_is_name(const struct dentry *name)
 {
 #ifdef HAS_DCACHE_PERSISTENT
 	return READ_ONCE(name->d_flags) & DCACHE_PERSISTENT;
 #else
-	/* Its place in the directory. */
-	return READ_ONCE(name->d_fsdata);
+	/* A tmpfs keeps the place in the directory there. */
+	return name->d_sb->s_magic == TMPFS_MAGIC ? !!READ_ONCE(name->d_fsdata) : !d_unhashed(name);
 #endif
 }
 

@@ -44,6 +44,10 @@ pub(super) type Deadline = i64;
 #[cfg(not(HAS_signed_deadlines))]
 pub(super) type Deadline = u64;
 
+pub(super) fn nanoseconds(time: Deadline) -> i64 {
+    time as i64
+}
+
 /// What the handlers of an fprobe get. Both begin like `pt_regs`.
 #[cfg(HAS_fprobe_ftrace_regs)]
 pub(super) type ProbeRegisters = c::ftrace_regs;
@@ -124,11 +128,11 @@ pub(super) unsafe extern "C" fn revalidate<N: Names>(
     if flags & LOOKUP_RCU != 0 {
         return ECHILD.to_errno();
     }
-    // SAFETY: Outside of RCU, the kernel holds all three.
     #[cfg(HAS_revalidate_with_name)]
+    // SAFETY: Outside of RCU, the kernel holds all three.
     return unsafe { N::is_valid(directory, name, dentry, flags) };
-    // SAFETY: The parent is referenced, and a rename does not change the copy of the name.
     #[cfg(not(HAS_revalidate_with_name))]
+    // SAFETY: The parent is referenced, and a rename does not change the copy of the name.
     unsafe {
         let (parent, mut copy) = (c::dget_parent(dentry), core::mem::zeroed());
         c::take_dentry_name_snapshot(&mut copy, dentry);

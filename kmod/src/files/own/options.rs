@@ -99,12 +99,21 @@ const OF_UDP: &[Known] = &[
     (UDP, 104, 4, 0), // UDP_GRO
 ];
 
+/// Options that have no effect on a kind of socket. Linux 6.12 keeps them all the same, and later kernels refuse them.
+const IDLE_IN_UNIX: &[Known] = &[(SOCKET, 74, 4, 0)]; // SO_TXREHASH
+const IDLE_IN_UDP: &[Known] = &[(SOCKET, 74, 4, 1)]; // SO_TXREHASH
+const IDLE_IN_INET: &[Known] = &[
+    (SOCKET, 16, 4, 0), // SO_PASSCRED
+    (SOCKET, 34, 4, 0), // SO_PASSSEC
+    (SOCKET, 76, 4, 0), // SO_PASSPIDFD
+];
+
 fn known(kind: OwnKind, file: &Held) -> impl Iterator<Item = &'static Known> {
     let is_udp = || file.option_value(SOCKET, SO_TYPE, 4, 0) == Some(SOCK_DGRAM);
     let lists: &[&[Known]] = match kind {
-        OwnKind::Socket | OwnKind::Listener | OwnKind::Named => &[OF_ALL, OF_UNIX],
-        OwnKind::Inet if is_udp() => &[OF_ALL, OF_INET, OF_UDP],
-        OwnKind::Inet => &[OF_ALL, OF_INET, OF_TCP],
+        OwnKind::Socket | OwnKind::Listener | OwnKind::Named => &[OF_ALL, OF_UNIX, IDLE_IN_UNIX],
+        OwnKind::Inet if is_udp() => &[OF_ALL, OF_INET, OF_UDP, IDLE_IN_INET, IDLE_IN_UDP],
+        OwnKind::Inet => &[OF_ALL, OF_INET, OF_TCP, IDLE_IN_INET],
         _ => &[],
     };
     lists.iter().copied().flatten()
@@ -145,5 +154,9 @@ pub(super) fn set(kind: OwnKind, file: &Held, option: SocketOption) -> Result {
         let value = option.value | 1;
         file.set_option_value(&SocketOption { value, ..option }, bytes)?;
     }
-    file.set_option_value(&option, bytes)
+    let mut idle = [IDLE_IN_UNIX, IDLE_IN_INET].into_iter().flatten();
+    match file.set_option_value(&option, bytes) {
+        Err(e) if e == EOPNOTSUPP && idle.any(|k| (k.0, k.1) == which) => Ok(()),
+        done => done,
+    }
 }

@@ -18,7 +18,7 @@ static struct dentry *first_name(struct inode *inode)
 
 	spin_lock(&inode->i_lock);
 	hlist_for_each_entry(d, &inode->i_dentry, d_alias)
-		if (ssi_is_tmpfs_name(d)) {
+		if (ssi_is_name(d)) {
 			found = dget(d);
 			break;
 		}
@@ -71,7 +71,7 @@ u32 ssi_shared_files(struct file *f)
 	n = icount_read(inode);
 	hlist_for_each_entry(d, &inode->i_dentry, d_alias)
 		/* Each name counts as a user of the inode, and of itself. */
-		n += d_count(d) - 1 - ssi_is_tmpfs_name(d);
+		n += d_count(d) - 1 - ssi_is_name(d);
 	spin_unlock(&inode->i_lock);
 	return n;
 }
@@ -107,7 +107,7 @@ bool ssi_name_hide(struct file *f)
 	if (!name)
 		return false;
 	dir = lock_directory(name);
-	has = ssi_is_tmpfs_name(name) && !d_unhashed(name);
+	has = ssi_is_name(name) && !d_unhashed(name);
 	if (has)
 		d_drop(name);
 	unlock_directory(dir);
@@ -122,7 +122,7 @@ static void decide(struct file *f, struct dentry *dir, struct dentry *name, bool
 
 	if (other && d_is_negative(other))
 		d_drop(other);
-	if (!ssi_is_tmpfs_name(name))
+	if (!ssi_is_name(name))
 		; /* Somebody has deleted it. */
 	else if (show && (!other || d_is_negative(other)) && d_unhashed(name))
 		d_rehash(name);
@@ -167,7 +167,7 @@ void ssi_names_delete(struct vfsmount *mnt, struct inode *inode)
 		return;
 	for (int left = MAX_NAMES; left && (name = first_name(inode)); left--) {
 		dir = lock_directory(name);
-		if (ssi_is_tmpfs_name(name))
+		if (ssi_is_name(name))
 			vfs_unlink(mnt_idmap(mnt), d_inode(dir), name, NULL);
 		unlock_directory(dir);
 		dput(name);

@@ -9,7 +9,7 @@
 use super::{current, now_ns, TaskRef, ThreadState};
 use crate::image::RESUMED_CALL;
 use crate::sys::c;
-use crate::sys::compat::Deadline;
+use crate::sys::compat::{nanoseconds, Deadline};
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{Entry, OnDemand, Probe, Switch};
 use crate::sys::probe::{pids, syscall, trace};
@@ -64,7 +64,7 @@ fn note() -> Option<(usize, i64)> {
     // SAFETY: See block().
     let (function, futex) = unsafe { (*block().0, (*block().1).futex) };
     (function == no_restart() && futex.flags == NOTE_MARK.load(Relaxed))
-        .then_some((futex.uaddr as usize, futex.time as i64))
+        .then_some((futex.uaddr as usize, nanoseconds(futex.time)))
 }
 
 fn set_note(sp: usize, deadline: i64) {
