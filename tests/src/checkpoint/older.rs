@@ -28,7 +28,7 @@ fn start(cluster: &Cluster) -> Result<()> {
     cluster.unload(N1)?;
     sh(cluster, N1, "true")?;
     cluster.write(N1, "/home/user/reboot/older.py", 0o644, SUBJECT)?;
-    sh(cluster, N1, "start_older; older_go_on")?;
+    sh(cluster, N1, "start_older; older_run")?;
     cluster.sh(N1, "insmod /opt/unum/ssi.ko")?;
     cluster.start_daemon(N1)
 }

@@ -19,8 +19,7 @@ start_older() {
 }
 
 # All go on, with the IDs that they began with.
-older_go_on() {
-    soon none_is_parked
+older_run() {
     for ids in "${OLDER[@]}"; do
         read -r pid child _ <<<"$ids"
         talks "$pid"
@@ -28,6 +27,11 @@ older_go_on() {
         test -e "$LOGS/$pid.ids" || echo "/proc/$pid/task/"* >"$LOGS/$pid.ids"
         echo "/proc/$pid/task/"* | diff - "$LOGS/$pid.ids"
     done
+}
+
+older_go_on() {
+    soon none_is_parked
+    older_run
 }
 
 # Only the lowest PID is at risk.
