@@ -22,9 +22,9 @@ use kernel::sync::Arc;
 const SERVER_MS: u32 = 10_000;
 const SHARES: usize = 61;
 /// The jobs, by their users. They cannot be interrupted, and stay while a server is down.
-static JOBS: Counts<SHARES> = Counts::new(128);
+static JOBS: Counts<SHARES> = Counts::new(work::PLACES / 16);
 /// Those for the ends of processes, which must not keep a move from getting one.
-static END_JOBS: Counts<SHARES> = Counts::new(128);
+static END_JOBS: Counts<SHARES> = Counts::new(work::PLACES / 16);
 
 /// Repeats `step` in another thread while it returns true.
 fn run(

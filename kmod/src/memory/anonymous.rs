@@ -13,7 +13,7 @@ use crate::sys::mm::fault::{Fault, Outcome};
 use crate::sys::mm::insert::{Inserter, NewPage};
 use crate::sys::mm::missing::{ForkProbes, Missing, Provider};
 use crate::sys::mm::vm_flags::VM_GROWSDOWN;
-use crate::sys::mm::vma::{lock_current, MmapGuard, VmArea};
+use crate::sys::mm::vma::{MmapGuard, VmArea};
 use crate::sys::mm::weak::WeakMemory;
 use crate::sys::mm::{is_zero, pages_at, Memory, PAGE};
 use crate::sys::nr;
@@ -78,9 +78,7 @@ impl Provider for Pagers {
 
     fn advises(start: u64, bytes: u64, advice: u32) -> Result {
         let range = needs::pages(start, bytes);
-        while let Some(need) =
-            needs::of_range(nr::MADVISE, &range, [advice.into(), 0], lock_current)
-        {
+        while let Some(need) = needs::of_range(nr::MADVISE, &range, [advice.into(), 0], true) {
             if fatal_signal_pending() {
                 return Err(EINTR);
             }

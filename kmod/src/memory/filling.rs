@@ -297,7 +297,7 @@ impl Filling {
     }
 
     /// Gives the files up. From now on, nothing waits.
-    fn release(&self) {
+    pub(super) fn release(&self) {
         self.files.write(|files| {
             let Some(inode) = inode_of(files) else { return };
             self.gate.set(inode, files, false);
@@ -336,6 +336,17 @@ impl Filling {
             let found = inode.find_mapper(&HOOKS, true, |m| m.is_in(task, at).then_some(()));
             found.is_some()
         })
+    }
+
+    /// The same without sleeping: it is also true while somebody has a lock that this needs.
+    pub fn may_be_mapped_in(&self, task: &TaskRef, at: &Range<u64>) -> bool {
+        let is_in = |inode: &Tmpfs| {
+            inode.try_find_mapper(&HOOKS, |m| m.is_in(task, at).then_some(())) != Ok(None)
+        };
+        let may_be = |inode: &Tmpfs| !self.contents.is(State::Lost) && is_in(inode);
+        self.files
+            .try_read()
+            .is_none_or(|files| inode_of(&files).is_some_and(may_be))
     }
 }
 

@@ -7,7 +7,7 @@ use super::pager::spaces::{by_memory, Space};
 use super::pager::Pager;
 use super::shared::{self, ANYWHERE};
 use crate::sys::mm::vm_flags::{VM_GROWSDOWN, VM_LOCKED};
-use crate::sys::mm::vma::MmapGuard;
+use crate::sys::mm::vma::{lock_current, try_lock_current, MmapGuard};
 use crate::sys::mm::weak::current_key;
 use crate::sys::mm::PAGE64;
 use crate::sys::nr;
@@ -22,9 +22,6 @@ const MADV_DONTFORK: u32 = 10;
 const MADV_COLLAPSE: u32 = 25;
 const MREMAP_DONTUNMAP: u64 = 4;
 
-/// Locks the caller's memory, or tries to.
-pub type Lock = fn() -> Option<MmapGuard<'static>>;
-
 /// What has to happen before a call.
 pub enum Need {
     /// All pages of this pager arrive.
@@ -33,7 +30,7 @@ pub enum Need {
     Forks(Arc<Pager>),
     /// These pages arrive. If they are those of a hooked mapping, it becomes an ordinary one.
     Range(Arc<Space>, Range<u64>),
-    /// The caller gets the lock of its memory, to find that out.
+    /// The caller has to sleep to find that out, such as for the lock of its memory.
     Lock,
 }
 
@@ -74,6 +71,7 @@ fn need_in(
     number: u64,
     range: &Range<u64>,
     [third, fourth]: [u64; 2],
+    may_sleep: bool,
 ) -> Option<Need> {
     let pager = &space.pager;
     if let Some(area) = hooked(memory, range, pager).filter(|_| number != nr::MPROTECT) {
@@ -90,6 +88,7 @@ fn need_in(
             nr::MUNLOCK => return None,
             // It would fault locked pages in, with the lock that their installer needs.
             nr::MPROTECT if !area.has(VM_LOCKED) => continue,
+            nr::MREMAP if !may_sleep && !area.has_own_pages() => return Some(Need::Lock),
             nr::MREMAP => {
                 // The kernel moves such a mapping only alone. And its pages must keep their origins.
                 let is_alone = own_bytes == range.length();
@@ -110,15 +109,25 @@ fn need_in(
 }
 
 /// What the call `number` on `range` needs, with its third and fourth `arguments`.
-pub fn of_range(number: u64, range: &Range<u64>, arguments: [u64; 2], lock: Lock) -> Option<Need> {
+pub fn of_range(
+    number: u64,
+    range: &Range<u64>,
+    arguments: [u64; 2],
+    may_sleep: bool,
+) -> Option<Need> {
+    let lock = if may_sleep {
+        lock_current
+    } else {
+        try_lock_current
+    };
     let of_file = match number {
         nr::MUNLOCK | nr::MUNLOCKALL | nr::MPROTECT => None,
-        _ => shared::mapped_at(range),
+        _ => shared::mapped_at(range, may_sleep),
     };
     of_file.map(Need::All).or_else(|| match own()? {
         space if *range == ANYWHERE => Some(Need::All(space.pager.clone())),
         space => lock().map_or(Some(Need::Lock), |memory| {
-            need_in(space, &memory, number, range, arguments)
+            need_in(space, &memory, number, range, arguments, may_sleep)
         }),
     })
 }

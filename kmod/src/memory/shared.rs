@@ -27,7 +27,7 @@ table! {
 }
 
 /// The number of these files. Their threads leave most places of their queue to the installers.
-static FILES: Counts<1> = Counts::new(512);
+static FILES: Counts<1> = Counts::new(work::PLACES / 4);
 /// How often to look whether a file is still used, ms.
 const LOOK_MS: u32 = 250;
 
@@ -60,7 +60,14 @@ impl SharedFile {
         while self.file.is_used() {
             task::sleep_ms(LOOK_MS);
         }
-        shared_files::remove_exact(self.pager.token, &self);
+        self.file.release();
+        self.forget();
+    }
+
+    /// Afterwards no probe has a reference, which could become the last one where nothing may sleep.
+    fn forget(self: &Arc<Self>) {
+        shared_files::remove_exact(self.pager.token, self);
+        kernel::sync::rcu::synchronize_rcu();
     }
 }
 
@@ -95,9 +102,8 @@ impl ArrivingFile {
             let file = Arc::new(file, GFP_KERNEL)?;
             shared_files::insert(token, file.clone())?;
             let watched = file.clone();
-            work::spawn_in(Queue::Installers, move || watched.watch()).inspect_err(|_| {
-                shared_files::remove_exact(token, &file);
-            })?;
+            work::spawn_in(Queue::Installers, move || watched.watch())
+                .inspect_err(|_| file.forget())?;
             Ok(Self(file))
         };
         watched().inspect_err(|_| {
@@ -141,20 +147,29 @@ fn pagers_where(is_meant: impl Fn(&SharedFile) -> bool) -> impl Iterator<Item = 
         .map(|(_, f)| f.pager.clone())
 }
 
-fn of_caller(at: &Range<u64>, is_meant: fn(&SharedFile) -> bool) -> Option<Arc<Pager>> {
+fn of_caller(
+    at: &Range<u64>,
+    may_sleep: bool,
+    is_meant: fn(&SharedFile) -> bool,
+) -> Option<Arc<Pager>> {
     let me = is_any_arriving().then(task::tid).and_then(TaskRef::find)?;
-    let mut pagers = pagers_where(|f| is_meant(f) && f.file.is_mapped_in(&me, at));
+    let is_mapped = |file: &Filling| match may_sleep {
+        true => file.is_mapped_in(&me, at),
+        false => file.may_be_mapped_in(&me, at),
+    };
+    let mut pagers = pagers_where(|f| is_meant(f) && is_mapped(&f.file));
     pagers.next()
 }
 
-/// The pager of a file whose pages are on their way, and that the caller has mapped at one of these addresses.
-pub fn mapped_at(at: &Range<u64>) -> Option<Arc<Pager>> {
-    of_caller(at, |_| true)
+/// The pager of a file whose pages are on their way, and that the caller has mapped at one of these addresses. Unless it
+/// `may_sleep`, a file whose lock is taken counts as mapped.
+pub fn mapped_at(at: &Range<u64>, may_sleep: bool) -> Option<Arc<Pager>> {
+    of_caller(at, may_sleep, |_| true)
 }
 
 /// The same for System V shared memory that the caller has attached.
-pub fn attached() -> Option<Arc<Pager>> {
-    of_caller(&ANYWHERE, |f| f.file.is_segment)
+pub fn attached(may_sleep: bool) -> Option<Arc<Pager>> {
+    of_caller(&ANYWHERE, may_sleep, |f| f.file.is_segment)
 }
 
 /// The pagers of the files whose pages are on their way, and that a process has mapped or open.

@@ -7,9 +7,8 @@
 //!
 //! A call on the mapping of a [`shared`] file waits for the whole file.
 
-use crate::memory::needs::{of_range, own, pages, Lock, Need};
+use crate::memory::needs::{of_range, own, pages, Need};
 use crate::memory::shared::{self, ANYWHERE};
-use crate::sys::mm::vma;
 use crate::sys::probe::{calls::Delays, syscall};
 use crate::sys::{mm, nr};
 use core::ops::Range;
@@ -72,8 +71,9 @@ fn forks(number: u64) -> bool {
     }
 }
 
-/// What the caller's system call `number` needs. Runs before every system call of the machine while there is a pager.
-fn need(number: u64, lock: Lock) -> Option<Need> {
+/// What the caller's system call `number` needs. Runs before every system call of the machine while there is a pager. Unless it
+/// `may_sleep`, it can name a need that a second look does not find.
+fn need(number: u64, may_sleep: bool) -> Option<Need> {
     // Its number means another call.
     if syscall::is_compat() {
         return Some(Need::All(own()?.pager.clone()));
@@ -90,19 +90,19 @@ fn need(number: u64, lock: Lock) -> Option<Need> {
     }
     let may_advise = matches!(number, nr::IO_URING_SETUP | nr::IO_URING_ENTER);
     if may_advise || forks(number) {
-        let of_file = || may_advise.then(|| shared::mapped_at(&ANYWHERE))?;
+        let of_file = || may_advise.then(|| shared::mapped_at(&ANYWHERE, may_sleep))?;
         let pager = own().map(|space| space.pager.clone()).or_else(of_file)?;
         return (!pager.follows_forks()).then_some(Need::Forks(pager));
     }
     if number == nr::SHMDT {
-        return shared::attached().map(Need::All);
+        return shared::attached(may_sleep).map(Need::All);
     }
     let number = match number {
         nr::PKEY_MPROTECT => nr::MPROTECT,
         other => other,
     };
     let (range, [_, _, third, fourth, ..]) = (concerned(number)?, syscall::arguments());
-    of_range(number, &range, [third, fourth], lock)
+    of_range(number, &range, [third, fourth], may_sleep)
 }
 
 /// The delays of these calls.
@@ -110,12 +110,12 @@ pub struct Missing;
 
 impl Delays for Missing {
     fn holds(number: u64) -> bool {
-        need(number, vma::try_lock_current).is_some()
+        need(number, false).is_some()
     }
 
     /// Ends early at a signal, or after some time. In each case the call is made again, and delayed again if necessary.
     fn wait(number: u64) {
-        if let Some(need) = need(number, vma::lock_current) {
+        if let Some(need) = need(number, true) {
             need.wait();
         }
     }

@@ -46,9 +46,13 @@ const LIMIT_TRIES: u32 = 100;
 pub struct Watchers(AtomicU64);
 
 /// Calls that are carried out for other nodes: all, and those of each group of users.
-static UNDER_WAY: (Counts<1>, Counts<GROUPS>) = (Counts::new(1024), Counts::new(256));
+static UNDER_WAY: (Counts<1>, Counts<GROUPS>) =
+    (Counts::new(work::PLACES / 2), Counts::new(work::PLACES / 8));
 /// Those of them that wait for a third node.
-static PASSED_ON: (Counts<1>, Counts<GROUPS>) = (Counts::new(256), Counts::new(32));
+static PASSED_ON: (Counts<1>, Counts<GROUPS>) = (
+    Counts::new(work::PLACES / 8),
+    Counts::new(work::PLACES / 64),
+);
 
 /// Counts a call until the result is dropped.
 ///

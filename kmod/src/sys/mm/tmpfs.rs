@@ -70,12 +70,44 @@ impl Tmpfs {
         &self,
         hooks: &Hooks<H>,
         is_hooked: bool,
+        f: impl FnMut(Mapper<'_>) -> Option<T>,
+    ) -> Option<T> {
+        // SAFETY: The inode is referenced.
+        unsafe {
+            c::i_mmap_lock_read(self.mapping());
+            self.find_and_unlock(hooks, is_hooked, f)
+        }
+    }
+
+    /// The same for those that have one of the hooks, without sleeping.
+    ///
+    /// # Errors
+    /// `EAGAIN` while its mappings change.
+    pub fn try_find_mapper<H, T>(
+        &self,
+        hooks: &Hooks<H>,
+        f: impl FnMut(Mapper<'_>) -> Option<T>,
+    ) -> Result<Option<T>> {
+        // SAFETY: The inode is referenced.
+        unsafe {
+            let is_locked = c::i_mmap_trylock_read(self.mapping()) != 0;
+            is_locked
+                .then(|| self.find_and_unlock(hooks, true, f))
+                .ok_or(EAGAIN)
+        }
+    }
+
+    /// # Safety
+    /// The caller has locked the tree of its mappings for reading.
+    unsafe fn find_and_unlock<H, T>(
+        &self,
+        hooks: &Hooks<H>,
+        is_hooked: bool,
         mut f: impl FnMut(Mapper<'_>) -> Option<T>,
     ) -> Option<T> {
         let mut found = None;
         // SAFETY: The lock keeps the tree and its mappings. The kernel does not export the functions of this tree.
         unsafe {
-            c::i_mmap_lock_read(self.mapping());
             let mut node = (*self.mapping()).i_mmap.rb_leftmost;
             while found.is_none() && !node.is_null() {
                 let area = kernel::container_of!(node, c::vm_area_struct, shared.rb);

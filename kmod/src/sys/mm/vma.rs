@@ -72,7 +72,7 @@ impl VmArea {
     }
 
     /// Whether it may have anonymous pages.
-    pub(super) fn has_own_pages(&self) -> bool {
+    pub fn has_own_pages(&self) -> bool {
         // SAFETY: It is locked.
         unsafe { !(*self.raw()).anon_vma.is_null() }
     }

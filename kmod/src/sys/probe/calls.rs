@@ -10,7 +10,7 @@ use crate::sys::task::{self, TaskRef, When};
 
 /// Which system calls wait, by their numbers.
 pub trait Delays {
-    /// Whether the caller's must wait. It may sleep, but must not wait for anything.
+    /// Whether the caller's may have to wait. It must not sleep: Linux 6.12 has preemption off there.
     fn holds(number: u64) -> bool;
     /// Waits until the caller may make it.
     fn wait(number: u64);

@@ -16,7 +16,7 @@ use kernel::types::{NotThreadSafe, ScopeGuard};
 
 /// Maximum number of jobs that run at the same time in a queue that all users share. The kernel allows no more, and
 /// divides it among the memory nodes of the machine.
-const MAX_SHARED: c_int = c::WQ_MAX_ACTIVE as c_int;
+pub const PLACES: usize = c::WQ_MAX_ACTIVE as usize;
 /// Maximum number of jobs that run at the same time in a queue of a group of users.
 const MAX_OF_GROUP: c_int = 64;
 
@@ -118,7 +118,11 @@ impl Queues {
     fn new() -> Result<Self> {
         let mut all = Self([ptr::null_mut(); SHARED + 2 * GROUPS]);
         for (n, q) in all.0.iter_mut().enumerate() {
-            let max = if n < SHARED { MAX_SHARED } else { MAX_OF_GROUP };
+            let max = if n < SHARED {
+                PLACES as c_int
+            } else {
+                MAX_OF_GROUP
+            };
             let is_urgent = n == Queue::Migrations.index();
             // INVARIANT: It is null, or new.
             // SAFETY: No preconditions.
