@@ -8,7 +8,7 @@ use crate::sys::mm::Vma;
 
 /// Flags of protection keys, seals and userfaultfd, which a migration does not carry.
 pub(super) const VM_NOT_CARRIED: u64 =
-    0x1f << 32 | VM_SEALED | 1 << 9 | 1 << 12 | 1 << 41 | 1 << 43;
+    0x1f << 32 | VM_SEALED | 1 << 9 | 1 << 12 | VM_UFFD_MINOR | 1 << 43;
 
 /// Flags of a mapping in the kernel, and the same flags in an image.
 const FLAGS: [(u64, u32); 13] = [

@@ -100,9 +100,16 @@ static inline void ssi_file_mute(struct file *f)
 }
 
 #ifndef HAS_lookup_noperm_positive_unlocked
+/* Only for a tmpfs, which has all its names in the cache. */
 static inline struct dentry *lookup_noperm_positive_unlocked(struct qstr *name, struct dentry *directory)
 {
-	return lookup_positive_unlocked(name->name, directory, name->len);
+	struct dentry *found = try_lookup_noperm(name, directory);
+
+	if (!IS_ERR_OR_NULL(found) && d_is_negative(found)) {
+		dput(found);
+		found = NULL;
+	}
+	return found ?: ERR_PTR(-ENOENT);
 }
 #endif
 
@@ -453,13 +460,17 @@ static inline void ssi_dumpable_set(u32 value)
 	WRITE_ONCE(rcu_dereference_protected(current->exec_state, true)->dumpable, min(value, 2u));
 }
 #else
-/* The memory has it, so a zombie has lost it. */
+/* The memory has it. Later updates of Linux 6.12 remember it for a task that has lost that. */
 static inline u32 ssi_dumpable_of(struct task_struct *t)
 {
 	u32 value;
 
 	task_lock(t);
+#ifdef HAS_task_struct_user_dumpable
+	value = t->mm ? get_dumpable(t->mm) : t->user_dumpable;
+#else
 	value = t->mm ? get_dumpable(t->mm) : SUID_DUMP_DISABLE;
+#endif
 	task_unlock(t);
 	return value;
 }
@@ -538,13 +549,20 @@ static inline void ssi_rseq_forget(void)
 	local_irq_enable();
 }
 #else
-/* Such a kernel has only the first version, in which later ones do not compare the area with what they have written there. */
+/* Such a kernel has only the first version, and does not keep what it has written to the area. */
 static inline void ssi_rseq_get(struct ssi_thread *t)
 {
+	struct rseq area;
+
 	t->rseq_version = !!current->rseq;
 	t->rseq_ptr = (unsigned long)current->rseq;
 	t->rseq_len = current->rseq_len;
 	t->rseq_sig = current->rseq_sig;
+	if (current->rseq && !copy_from_user_nofault(&area, current->rseq, sizeof(area))) {
+		t->rseq_cpu = area.cpu_id_start;
+		t->rseq_mm_cid = area.mm_cid;
+		t->rseq_node = area.node_id;
+	}
 }
 
 static inline void ssi_rseq_set(const struct ssi_thread *t)

@@ -51,9 +51,9 @@ const FOR_FILES: &str = "splice tee vmsplice do_sendfile do_splice_direct do_vfs
     security_file_fcntl sk_getsockopt vfs_copy_file_range";
 const WITH_SEGMENTS: &str = "futex_hash futex_wake_op shmat shmdt shmctl";
 
-/// Waits until exactly these functions are probed beside the usual ones, and each only once.
+/// Waits until exactly these functions are probed beside the usual ones, and each only once. [`watches_exits`] asks for one more.
 fn wait_probed(cluster: &Cluster, node: Node, more: &str) -> Result<()> {
-    const LIST: &str = r"sed -En 's/^(__(x64|ia32|do)_sys_)?(\w+ \([0-9]+\)).*/\3/p' /sys/kernel/tracing/enabled_functions";
+    const LIST: &str = r"sed -En '/^taskstats_exit /d; s/^(__(x64|ia32|do)_sys_)?(\w+ \([0-9]+\)).*/\3/p' /sys/kernel/tracing/enabled_functions";
     let has_segments = cluster.sh(node, "cat /proc/mounts")?.contains(" ssi_shm ");
     let lists = [ALWAYS, more, if has_segments { WITH_SEGMENTS } else { "" }];
     let names = lists.into_iter().flat_map(str::split_whitespace);
@@ -87,14 +87,10 @@ fn alone(cluster: &Cluster) -> Result<()> {
     none()
 }
 
-/// Whether the module of n2 is told of exits. The kernel loops over the probes of a tracepoint only if there are two.
+/// Whether the module of n2 is told of exits.
 fn watches_exits(cluster: &Cluster) -> Result<bool> {
-    let script = "cd /sys/kernel/tracing/events/sched/sched_process_exit; echo 1 >enable
-        (printf cost-exit >/proc/self/comm); echo 0 >enable";
-    let trace = traced(cluster, "__traceiter_sched_process_exit", || {
-        cluster.sh(N2, script).map(drop)
-    })?;
-    Ok(trace.contains(" entry: "))
+    let probed = cluster.sh(N2, "cat /sys/kernel/tracing/enabled_functions")?;
+    Ok(probed.contains("taskstats_exit"))
 }
 
 /// A guest on n2.

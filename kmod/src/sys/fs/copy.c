@@ -8,8 +8,8 @@
 #include "sys/compat.h"
 
 /*
- * Has /proc show a new file in memory without "(deleted)". No path leads to the top directory of these files, and a tmpfs drops
- * the entry with its last user.
+ * Has /proc show a new file in memory without "(deleted)". No path leads to the top directory of these files, and the entry goes
+ * with its last user.
  */
 int ssi_copy_name(struct file *f)
 {
@@ -17,6 +17,7 @@ int ssi_copy_name(struct file *f)
 
 	if (!new)
 		return -ENOMEM;
+	new->d_flags |= DCACHE_DONTCACHE;
 	ihold(file_inode(f));
 	d_add(new, file_inode(f));
 	f->__f_path.dentry = new;

@@ -53,7 +53,7 @@ unsigned long ssi_skip_hole(struct mm_struct *mm, unsigned long addr, unsigned l
 	/* Under these locks reclaim clears entries for a moment, and an empty page table is freed. */
 	guard(spinlock)(pmd_lockptr(mm, pmd));
 	if (!pmd_present(*pmd) || pmd_leaf(*pmd))
-		return pmd_none(*pmd) || (zeros && pmd_present(*pmd) && pmd_special(*pmd)) ? end : addr;
+		return pmd_none(*pmd) || (zeros && pmd_present(*pmd) && !PageAnon(pmd_page(*pmd))) ? end : addr;
 	BUILD_BUG_ON(!IS_ENABLED(CONFIG_SPLIT_PTE_PTLOCKS));
 	spin_lock_nested(pte_lockptr(mm, pmd), SINGLE_DEPTH_NESTING);
 	for (; addr < end; addr += PAGE_SIZE) {

@@ -34,3 +34,4 @@ pub const VM_MERGEABLE: u64 = c::VM_MERGEABLE as u64;
 pub const VM_UFFD_MISSING: u64 = c::VM_UFFD_MISSING as u64;
 pub const VM_SEALED: u64 = c::VM_SEALED as u64;
 pub const VM_SPECIAL: u64 = VM_IO | VM_PFNMAP | VM_MIXEDMAP | c::VM_DONTEXPAND as u64;
+pub const VM_UFFD_MINOR: u64 = c::VM_UFFD_MINOR as u64;

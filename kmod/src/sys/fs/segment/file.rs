@@ -24,6 +24,7 @@ pub(super) const OPERATIONS: &c::file_operations = &c::file_operations {
     fsync: Some(sync),
     lock: Some(no_lock),
     flock: Some(no_lock),
+    setlease: Some(no_lease),
     // SAFETY: Each operation may be missing.
     ..unsafe { core::mem::zeroed() }
 };
@@ -157,4 +158,14 @@ unsafe extern "C" fn no_lock(_: *mut c::file, _: c_int, lock: *mut c::file_lock)
             .then_some(())
             .ok_or(ENOLCK)
     })
+}
+
+/// Without this operation, Linux 6.12 would grant a lease that no other node breaks.
+extern "C" fn no_lease(
+    _: *mut c::file,
+    _: c_int,
+    _: *mut *mut c::file_lease,
+    _: *mut *mut c_void,
+) -> c_int {
+    EINVAL.to_errno()
 }
