@@ -113,6 +113,10 @@ build() {
     local release=$1
     # The build compares the modules with the image. If the headers come first, the hook of the image builds.
     [ -e "/boot/vmlinuz-$release" ] || return 0
+    # DKMS signs only while it builds. An administrator who has repaired the key runs dpkg-reconfigure.
+    if [ "${DEBCONF_RECONFIGURE:-}" ] && has_module "$release" && [ -z "$(modinfo -k "$release" -F signer ssi)" ]; then
+        dkms unbuild --quiet "unum/$VERSION" -k "$release"
+    fi
     if is_older "$release" $OLDEST; then
         say "Linux $release gets no modules: they need $OLDEST or later"
     elif [ ! -e "/lib/modules/$release/build/include" ]; then
