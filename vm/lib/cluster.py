@@ -303,7 +303,8 @@ class Cluster:
         """The command line of a node's VM. Node 0 is the template, which uses node 1's socket of the switch."""
         config = self.config
         name = 0 if self.is_copy(node) else node
-        append = f"console=ttyS0 loglevel=5 panic=-1 unum.node={name}" + accel.clock(config["accel"])
+        # On a busy host, the test of the timer at the boot fails, and the kernel panics. Under KVM it leaves that out by itself.
+        append = f"console=ttyS0 loglevel=5 panic=-1 no_timer_check unum.node={name}" + accel.clock(config["accel"])
         if config["large"]:
             # QEMU does not emulate the flag by which a server says that its sockets have one clock. The HPET is much slower.
             append += " tsc=reliable"
