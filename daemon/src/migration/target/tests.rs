@@ -88,11 +88,20 @@ async fn arrival_is_kept_until_its_stub_has_started() {
 #[test]
 fn requests_of_peers_are_checked() {
     let pid = NodeId::new(3).unwrap().first_pid();
-    assert!(check(pid, 3, &[], &[]).is_ok());
-    assert!(check(pid, 2, &[], &[]).is_err());
-    assert!(check(pid, 0, &[], &[]).is_err());
-    assert!(check(17, 3, &[], &[]).is_err());
-    assert!(check(pid, 3, &[file("relative", b"")], &[]).is_err());
-    assert!(check(pid, 3, &[], &[b"/a\0b".to_vec()]).is_err());
-    assert!(check(pid, 3, &vec![file("/a", b""); messages::MAX_FILES + 1], &[]).is_err());
+    assert!(check(pid, (3, false), &[], &[]).is_ok());
+    assert!(check(pid, (2, false), &[], &[]).is_err());
+    assert!(check(pid, (0, false), &[], &[]).is_err());
+    assert!(check(17, (3, false), &[], &[]).is_err());
+    assert!(check(17, (3, true), &[], &[]).is_err());
+    assert!(check(pid, (3, false), &[file("relative", b"")], &[]).is_err());
+    assert!(check(pid, (3, false), &[], &[b"/a\0b".to_vec()]).is_err());
+    assert!(
+        check(
+            pid,
+            (3, false),
+            &vec![file("/a", b""); messages::MAX_FILES + 1],
+            &[]
+        )
+        .is_err()
+    );
 }
