@@ -5,6 +5,7 @@
 mod crash;
 mod crowd;
 mod kept;
+mod lacking;
 mod lived_in;
 pub mod login;
 mod logs;
@@ -12,12 +13,12 @@ mod older;
 mod owners;
 mod park;
 mod pause;
-mod proof;
 mod protect;
 mod reboot;
 pub(crate) mod recorded;
 mod resumable;
 mod saved;
+mod selftest;
 mod shutdown;
 mod stopped;
 mod store;
@@ -118,7 +119,8 @@ pub fn tests() -> Vec<Test> {
         .chain(logs::tests())
         .chain(stopped::tests())
         .chain(store::tests())
-        .chain(proof::tests())
+        .chain(selftest::tests())
+        .chain(lacking::tests())
         .chain(protect::tests())
         .chain([Test::new("recorded-parks", recorded::servers).on(Leg::Server)])
         .chain(lived_in::tests())

@@ -9,6 +9,7 @@ use crate::harness::members::{boot, join_line, ok, whole};
 use crate::harness::suite::{Leg, Test};
 
 const STEPS: &str = include_str!("older.sh");
+const NAME: &str = "older.py";
 const SUBJECT: &[u8] = include_bytes!("../../guest/checkpoint/older.py");
 
 pub(super) fn tests() -> Vec<Test> {
@@ -27,7 +28,7 @@ fn start(cluster: &Cluster) -> Result<()> {
     cluster.stop_daemon(N1)?;
     cluster.unload(N1)?;
     sh(cluster, N1, "true")?;
-    cluster.write(N1, "/home/user/reboot/older.py", 0o644, SUBJECT)?;
+    cluster.write(N1, &format!("/home/user/reboot/{NAME}"), 0o644, SUBJECT)?;
     sh(cluster, N1, "start_older; older_run")?;
     cluster.sh(N1, "insmod /opt/unum/ssi.ko")?;
     cluster.start_daemon(N1)

@@ -8,7 +8,7 @@ use crate::harness::cluster::{Cluster, Kind, N1};
 use crate::harness::suite::{Leg, Test};
 
 pub(super) fn tests() -> Vec<Test> {
-    vec![Test::new("exit-statuses", statuses).on(Leg::Single)]
+    vec![Test::new("ends", statuses).on(Leg::Single)]
 }
 
 fn statuses(cluster: &Cluster) -> Result<()> {

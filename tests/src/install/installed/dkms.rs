@@ -22,7 +22,7 @@ pub(super) fn tests() -> [Test; 3] {
     [
         Test::new("kernels", kernels).on(Leg::Dkms),
         Test::new("compile", compile).on(Leg::Dkms),
-        Test::new("key", key).on(Leg::Secure),
+        Test::new("dkms-key", key).on(Leg::Secure),
     ]
 }
 

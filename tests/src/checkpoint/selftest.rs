@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Programs resume only on a kernel that has passed the self-test, and `ssictl` warns of one that has no module.
+//! Programs resume only on a kernel that has passed the self-test.
 
 use anyhow::Result;
 
@@ -10,7 +10,7 @@ use crate::harness::cluster::{Cluster, N1};
 use crate::harness::members::boot;
 use crate::harness::suite::{Leg, Test};
 
-const STEPS: &str = include_str!("proof.sh");
+const STEPS: &str = include_str!("selftest.sh");
 
 pub(super) fn tests() -> Vec<Test> {
     vec![
@@ -18,8 +18,6 @@ pub(super) fn tests() -> Vec<Test> {
         Test::new("selftest-protected", protected).on(Leg::Single),
         Test::new("selftest-node", node),
         Test::new("selftest-fails", fails).on(Leg::Server),
-        Test::new("failed-build", |c| sh(c, "failed_build")).on(Leg::Single),
-        Test::new("missing-parts", |c| sh(c, "missing_parts")).on(Leg::Single),
     ]
 }
 
