@@ -36,7 +36,7 @@ const NO_HISTORY: i32 = 3;
 /// Longest duration of building a release on a busy machine.
 const BUILD: Duration = Duration::from_secs(1800);
 /// Files of a node, with their paths there. The modules are listed in the order in which they are loaded.
-const FILES: [(&str, &str); 7] = [
+const FILES: [(&str, &str); 8] = [
     ("ssi_proc.ko", "/opt/unum/ssi_proc.ko"),
     ("ssi.ko", "/opt/unum/ssi.ko"),
     ("ssid", "/usr/sbin/ssid"),
@@ -44,6 +44,7 @@ const FILES: [(&str, &str); 7] = [
     ("ssi-session", "/usr/libexec/ssi-session"),
     ("ssi-access", "/usr/libexec/ssi-access"),
     ("ssi-files", "/usr/libexec/ssi-files"),
+    ("ssi-selftest", "/usr/libexec/ssi-selftest"),
 ];
 /// Time for which all nodes must run the new version before the cluster uses what only that one knows.
 const FINISH: &str = "finish_upgrade_after_s = 2";
@@ -136,6 +137,10 @@ fn share(cluster: &Cluster, version: Version) -> Result<()> {
     let to = cluster.shared(version.directory());
     fs::create_dir_all(&to)?;
     for (name, _) in FILES {
+        // Only the daemon of this tree runs the self-test by itself.
+        if name == "ssi-selftest" && matches!(version, Version::Old) {
+            continue;
+        }
         let from = if name.ends_with(".ko") {
             &modules
         } else {
