@@ -181,7 +181,7 @@ def verb_up(args):
             options[word[2:]] = True
         elif word == "--large":
             options |= {"large": True, "cpus": 4, "mem": 8192}
-        elif word in ("--volumes", "--pods", "--emulated", "--oldest", "--one-thread", "--counting"):
+        elif word in ("--volumes", "--pods", "--emulated", "--oldest", "--newest", "--one-thread", "--counting"):
             options[word[2:]] = True
         elif word in ("--dkms", "--secure-boot") and options["grub"]:
             options[word[2:]] = True
