@@ -8,10 +8,12 @@ use super::root::Root;
 use crate::base::bytes::joined;
 use crate::files::own::{memory_in, path_in, Object};
 use crate::image::ipc::{first_message, room_for, IpcKind, IpcObject, Semaphore, MAX_OBJECTS};
+use crate::image::ipc::{CONTINUES, IS_COPY};
 use crate::image::{fixed, Kind, Records};
 use crate::puppet::{Puppet, Syscall, SCRATCH_BYTES};
 use crate::sys::prelude::*;
 use crate::sys::spare::Meter;
+use crate::sys::task::TaskRef;
 use crate::sys::{ipc, nr};
 use kernel::str::CString;
 use kernel::sync::Arc;
@@ -37,7 +39,7 @@ pub fn create_ipc(
     let mut records = Records::new(images);
     let mut room = 0..MAX_OBJECTS;
     let mut meter = Meter::default();
-    let mut last = None;
+    let (mut last, mut is_new) = (None, true);
     // The limit that the current queue needs for all its messages so far. They may span several records.
     let mut needed: u64 = 0;
     while let Some((kind, body)) = records.next_record().map_err(bad)? {
@@ -48,25 +50,17 @@ pub fn create_ipc(
         meter.count(GROWTH.saturating_mul(body.len()))?;
         let kind = IpcKind::from_u32(o.kind).ok_or(EBADMSG)?;
         let object = Object::from((kind, o.id));
-        if o.continues == 0 {
+        if o.continues != CONTINUES {
             room.next().ok_or(EBADMSG)?;
             needed = 0;
-            object
-                .create(&root.puppet, o.key, o.count.into())
-                .inspect_err(|e| {
-                    if *e == EEXIST {
-                        blame(root, object);
-                    }
-                })?;
-            names.add_object(object, false, root)?;
-            // Any program of a convoy may know the ID, so none may move on without the others.
-            for &pid in root.expected.companions.iter() {
-                note_asker(&*puppet_of(pid).ok_or(EBADMSG)?, o.kind, o.id)?;
-            }
+            is_new = create(&o, object, root, names, &puppet_of)?;
         } else if kind != IpcKind::Queue || last != Some((kind, o.id)) {
             return Err(EBADMSG);
         }
         last = Some((kind, o.id));
+        if !is_new {
+            continue;
+        }
         let mut values = KVVec::new();
         match kind {
             IpcKind::Set => {
@@ -91,6 +85,49 @@ pub fn create_ipc(
         root.puppet.ask(move || ipc::restore(&o, &values))?;
     }
     Ok(())
+}
+
+/// Creates an empty object. Returns false for a copy whose original, or another copy, is there.
+#[inline(never)]
+fn create(
+    o: &IpcObject,
+    object: Object,
+    root: &Root,
+    names: &mut Findable,
+    puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>,
+) -> Result<bool> {
+    let is_copy = o.continues == IS_COPY;
+    match object.create(&root.puppet, o.key, o.count.into()) {
+        Err(e) if e == EEXIST && is_copy && is_there(o, root) => return Ok(false),
+        Err(e) if e == EEXIST => {
+            blame(root, object);
+            return Err(e);
+        }
+        created => created?,
+    }
+    names.add_object(object, false, root)?;
+    if is_copy {
+        // Its creation does not make the process a user.
+        ipc::askers::forget(o.kind, o.id);
+        return Ok(true);
+    }
+    // Any program of a convoy may know the ID, so none may move on without the others.
+    for &pid in root.expected.companions.iter() {
+        note_asker(&*puppet_of(pid).ok_or(EBADMSG)?, o.kind, o.id)?;
+    }
+    Ok(true)
+}
+
+/// Whether the user of the processes has an object with this ID and key.
+fn is_there(o: &IpcObject, root: &Root) -> bool {
+    let is_same = || {
+        let (task, kind) = (TaskRef::find(root.puppet.tid)?, IpcKind::from_u32(o.kind)?);
+        let users = ipc::Users::new([&task].into_iter()).ok()?;
+        let found = users.uses(kind).find(|one| one.id == o.id)?;
+        let record = users.describe(kind, o.id).ok()?;
+        Some(found.is_of_user != 0 && fixed::<IpcObject>(&record).ok()?.0.key == o.key)
+    };
+    is_same() == Some(true)
 }
 
 /// Has the puppet's process count as a user of an object.

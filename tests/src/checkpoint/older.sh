@@ -34,6 +34,19 @@ older_go_on() {
     older_run
 }
 
+# A program that is stored leaves the System V objects to the others, who may know them too.
+one_pauses() {
+    ssictl suspend 50000
+    talks $LOW 131500 300000
+    ssictl resume 50000
+    older_run
+}
+
+end_older() {
+    end_all
+    ipcrm --all=sem --all=msg
+}
+
 # Only the lowest PID is at risk.
 names_lowest() {
     local said

@@ -10,7 +10,7 @@ use crate::sys::probe::function::{Entry, Probe};
 use crate::sys::probe::syscall;
 use crate::sys::sync::table::table;
 use crate::sys::{c, task};
-use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
 use kernel::sync::Arc;
 
 /// The most notes of one group of users. Beyond it, a process counts as a user of an object only when it has used that.
@@ -18,6 +18,7 @@ const MAX_NOTES: u32 = 16384;
 static COUNTS: [AtomicU32; GROUPS] = [const { AtomicU32::new(0) }; GROUPS];
 /// The second in which the notes of all processes that have ended were last dropped.
 static SWEPT_AT: AtomicU64 = AtomicU64::new(0);
+static NOTED_SINCE: AtomicI64 = AtomicI64::new(0);
 
 table! {
     /// By [`key`]. The lock is taken under that of an object.
@@ -120,8 +121,18 @@ unsafe fn removes(call: &mut Entry) {
     if let Some(kind) = kind_of(call.argument(0)) {
         // SAFETY: The caller has locked the object.
         let id = unsafe { (*call.pointer::<c::kern_ipc_perm>(1)).id };
-        after(key(kind, id as u32, 0)).for_each(|(key, _)| drop(notes::remove(key)));
+        forget(kind, id as u32);
     }
+}
+
+/// Drops the notes about an object. Does not sleep.
+pub fn forget(kind: u32, id: u32) {
+    after(key(kind, id, 0)).for_each(|(key, _)| drop(notes::remove(key)));
+}
+
+/// From when on there are notes, s since 1970, rounded up.
+pub fn noted_since() -> i64 {
+    NOTED_SINCE.load(Relaxed)
 }
 
 /// The next process after `pid` that has got the ID of an object, or 0. Does not sleep.
@@ -144,6 +155,9 @@ impl IdWatch {
         notes::init();
         // SAFETY: The handlers are for these functions.
         let probe = unsafe { Probe::new(&[(c"ipc_rmid", removes), (c"ipcget", asks)], None)? };
+        // SAFETY: No preconditions.
+        let now = unsafe { c::ktime_get_real_seconds() };
+        NOTED_SINCE.store(now.saturating_add(1), Relaxed);
         Ok(Self(Some(probe)))
     }
 }
