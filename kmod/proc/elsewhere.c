@@ -35,7 +35,7 @@ static const struct { const char *name; umode_t mode; } files[] = {
 	{ "loginuid", S_IFREG | 0644 }, { "sessionid", S_IFREG | 0444 }, { "coredump_filter", S_IFREG | 0644 },
 	{ "uid_map", S_IFREG | 0644 }, { "gid_map", S_IFREG | 0644 }, { "projid_map", S_IFREG | 0644 },
 	{ "setgroups", S_IFREG | 0644 }, { "patch_state", S_IFREG | 0400 }, { "arch_status", S_IFREG | 0444 },
-	{ "ksm_merging_pages", S_IFREG | 0400 }, { "ksm_stat", S_IFREG | 0400 },
+	{ "ksm_merging_pages", S_IFREG | 0400 }, { "ksm_stat", S_IFREG | 0400 }, { "cpuset", S_IFREG | 0444 },
 	/* Only threads have this one. */
 	{ "children", S_IFREG | 0444 },
 };
