@@ -36,8 +36,9 @@ use crate::harness::proc::{End, PASSED, Proc, Start};
 use crate::harness::suite::{Leg, Test};
 
 /// Those of `checkpoint.py` that disturb nobody.
-const CASES: [&str; 17] = [
+const CASES: [&str; 18] = [
     "interrupted",
+    "childless",
     "sandboxed",
     "terminal",
     "protected",

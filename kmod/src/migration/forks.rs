@@ -7,6 +7,7 @@ use crate::base::clock::in_ms;
 use crate::base::mailbox::mailbox;
 use crate::capture::Snapshot;
 use crate::image::ThreadState;
+use crate::linux::WALL;
 use crate::memory::source::{forked, forking, Source};
 use crate::puppet::{act_of, Next, Order, Puppet, Syscall};
 use crate::sys::mm::vm_flags::{VM_DONTCOPY, VM_WIPEONFORK};
@@ -18,9 +19,9 @@ use crate::syscalls::unfinished;
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
 
-/// `CLONE_FS`, `CLONE_FILES`, `CLONE_VFORK`, `CLONE_UNTRACED` and `CLONE_AUTOREAP`.
-const FLAGS: u64 = 0x200 | 0x400 | 0x4000 | 0x80_0000 | 1 << 34;
-/// How long to wait for the end of a child, or of a checkpoint that is given up, ms.
+/// `CLONE_FS`, `CLONE_FILES`, `CLONE_VFORK` and `CLONE_UNTRACED`. The end of the child sends no signal.
+const FLAGS: u64 = 0x200 | 0x400 | 0x4000 | 0x80_0000;
+/// How long to wait for the end of a checkpoint that is given up, ms.
 const END_MS: u32 = 5000;
 
 /// The pages of a process that goes on.
@@ -35,17 +36,13 @@ impl Drop for Fork {
     }
 }
 
-fn wait_until(is_over: impl Fn() -> bool) {
-    let end_ns = in_ms(END_MS);
-    while !is_over() && task::now_ns() < end_ns {
-        task::sleep_ms(1);
-    }
-}
-
 /// Gives up the checkpoint of a process that is to move. Its references would make files and memory look shared.
 pub(super) fn give_way(pid: u32) {
     if forked::get(pid.into()).is_some_and(|source| source.cancel()) {
-        wait_until(|| forked::peek(pid.into(), |_| ()).is_none());
+        let end_ns = in_ms(END_MS);
+        while forked::peek(pid.into(), |_| ()).is_some() && task::now_ns() < end_ns {
+            task::sleep_ms(1);
+        }
     }
 }
 
@@ -124,15 +121,16 @@ pub(super) fn fork(
 pub(super) fn copy_memory(leader: &TaskRef, snapshot: &Snapshot) -> Result<Option<Memory>> {
     let (tid, place) = (leader.tid(), mailbox()?);
     forking::insert(tid.into(), place.clone())?;
-    let child = in_between(snapshot, |puppet| {
+    let counts = leader.history().counts;
+    let _ = in_between(snapshot, |puppet| {
         let at = puppet.scratch();
         let call = Syscall::new(nr::CLONE3, &[at, 64])
             .with(at, joined(&[[FLAGS, 0, 0, 0, 0, 0, 0, 0].as_bytes()])?);
-        puppet.call(call)
+        let child = puppet.call(call)?;
+        puppet.call(Syscall::new(nr::WAIT4, &[child, 0, WALL, 0]))
     });
-    if let Ok(child) = child {
-        wait_until(|| TaskRef::find(child as u32).is_none());
-    }
+    // The wait has added the child to the usage of the program's own children.
+    leader.set_counts(counts);
     forking::remove(tid.into());
     Ok(place.get())
 }

@@ -210,6 +210,21 @@ def untouched():
     assert sh("ls log*; cat log") == "log\nlater"
 
 
+def childless():
+    """A checkpoint reads the memory of a fork, which leaves no child, no signal and no usage."""
+    job = Job("import resource, signal; data = os.urandom(40 << 20); signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])")
+    traces = f"open('/proc/self/task/{job.pid}/children').read(), len(signal.sigpending()), tuple(resource.getrusage(-1))"
+    faults = "resource.getrusage(0).ru_minflt"
+    job("globals().update(data=bytearray(data))")
+    before = job(traces)
+    job.checkpoint()
+    assert job(traces) == before
+    # After a fork, the first write to each page is a fault.
+    first = job(faults)
+    job("data.__setitem__(slice(None, None, 4096), bytes(10 << 10))")
+    assert job(faults) - first > 5000
+
+
 def robust():
     """The end of a suspended program leaves no mark in the mutexes that it holds."""
     sh("truncate -s 4096 mutex")
