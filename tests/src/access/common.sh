@@ -8,6 +8,10 @@ anna() { setpriv --reuid anna --regid anna --init-groups "$@"; }
 is() { [ "$1" = "$2" ] || { echo "\"$1\" is not \"$2\"" >&2 && return 1; }; }
 has() { [[ $1 = *$2* ]] || { echo "no \"$2\" in: $1" >&2 && return 1; }; }
 say() { printf '%s\n' "$2" >"$1"; }
+# unwritten ERROR COMMAND... - like `refused`, for a write. Linux 6.12 returns 0 in place of its error, and programs make up another.
+unwritten() {
+    if [[ $(uname -r) = 6.* ]]; then refused "@($1|write error|error writing)" "${@:2}"; else refused "$@"; fi
+}
 on() { ssictl run --on "$1" -- "${@:2}"; }
 # within USER SCRIPT - runs it with these functions.
 within() { "$1" bash -ec "$(declare -f); trap 'echo \"failed: \$BASH_COMMAND\" >&2' ERR; set -E; $2"; }

@@ -76,7 +76,7 @@ rules() {
     is "$(ssictl acl check anna run n2)" 'allowed: the rule is: allow @students run on node:*2'
     refused 'denied: the rule is: deny @students move on node:*' ssictl acl check anna move node:3
     refused 'deny @students move' anna ssictl migrate "$pid" --to n3
-    refused 'Permission denied' within anna "say /ssi/proc/$pid/node n3"
+    unwritten 'Permission denied' within anna "say /ssi/proc/$pid/node n3"
     refused 'deny @students run' ssictl migrate "$pid" --to n3
     refused 'deny @students run' anna ssictl run --on n3 -- true
     user ssictl run --on n3 -- true

@@ -7,16 +7,16 @@ tree() {
     is "$(ls /ssi/node)" $'n1\nn2\nn3'
     has "$(user cat /ssi/node/2/status)" 'state up'
     refused 'No such file' cat /ssi/node/n9/load /ssi/proc/4000000/node
-    refused 'Permission denied' within user 'say /ssi/node/n3/ctl cordon'
+    unwritten 'Permission denied' within user 'say /ssi/node/n3/ctl cordon'
     has "$(user cat /ssi/error)" 'only root'
     has "$(ssictl events)" 'action=Cordon outcome="only root'
     say /ssi/node/n3/ctl cordon
     has "$(</ssi/node/n3/status)" 'cordoned yes'
     say /ssi/node/n3/ctl uncordon
-    refused 'Invalid argument' say /ssi/node/n3/ctl explode
+    unwritten 'Invalid argument' say /ssi/node/n3/ctl explode
     pid=$(sleeper user)
     is "$(user cat "/ssi/proc/$pid/why" | head -n 1)" movable
-    for order in stop 'move n2'; do refused 'Permission denied' within anna "say /ssi/proc/$pid/ctl '$order'"; done
+    for order in stop 'move n2'; do unwritten 'Permission denied' within anna "say /ssi/proc/$pid/ctl '$order'"; done
     within user "say /ssi/proc/$pid/node n2; say /ssi/proc/$pid/ctl stop"
     is "$(<"/ssi/proc/$pid/node")" n2
     soon 'is "$(state $pid)" T'
@@ -34,7 +34,7 @@ itself() {
             for n in n2 n3 n3 n1; do echo $n >/ssi/proc/$$/node; read -r at </proc/sys/kernel/hostname; printf $at; done
             read -r token <&9; ssictl lock --wait 0 u1000/kept -- true 2>/dev/null || echo " $?"')" 'n2n3n3n1 5'
     done
-    refused 'Device or resource busy' within user 'exec 8</dev/fuse; say /ssi/proc/$$/node n2'
+    unwritten 'Device or resource busy' within user 'exec 8</dev/fuse; say /ssi/proc/$$/node n2'
     has "$(user cat /ssi/error)" file-kind
 }
 
@@ -47,11 +47,11 @@ values() {
     echo three >>trees/a
     is "$(on n2 cat /ssi/kv/trees%2Fa)" $'two\nthree'
     is "$(ssictl kv put tree 1)" $((before + 4))
-    for act in 'say trees/a x' 'say trees/new x' 'rm -f trees/a'; do refused 'Permission denied' within user "$act"; done
+    for act in 'say trees/a x' 'say trees/new x' 'rm -f trees/a'; do unwritten 'Permission denied' within user "$act"; done
     has "$(ssictl events)" 'subject=trees/a uid=1000'
     head -c 65536 /dev/urandom >/var/tmp/access/large
     cp /var/tmp/access/large trees/
-    refused 'File too large' dd if=/dev/zero of=trees/large bs=65537 count=1
+    unwritten 'File too large' dd if=/dev/zero of=trees/large bs=65537 count=1
     user cmp trees/large /var/tmp/access/large
     { ssictl kv put trees/a newer; } 4>/ssi/kv/trees/a
     : >trees/large
@@ -86,7 +86,7 @@ ports() {
     is "$(user ls /ssi/port/\~user/.. /ssi/port/\~ | grep -c -e upper -e \~1000)" 2
     within user 'exec 3<>/ssi/port/~/upper; for word in one two; do echo $word >&3; is "$(cat <&3)" ${word^^}; done; say /ssi/port/~/upper x'
     refused 'cat: -: Message too long' within user 'exec 3<>/ssi/port/~/upper; head -c 70000 /dev/zero >&3 || echo tail >&3 || cat <&3'
-    refused 'No such device' within anna 'say /ssi/port/~user/upper x'
+    unwritten 'No such device' within anna 'say /ssi/port/~user/upper x'
     token=$(user ssictl cap create port:\~/upper --rights call)
     is "$(SSI_CAP=$token anna ssictl port call \~user/upper abc)" ABC
     SSI_CAP=$token refused 'does not give' anna ssictl port call \~user/other abc
@@ -194,7 +194,7 @@ remote() {
     say /mnt/ssi/kv/far 2
     is "$(ssictl kv get far)" 2
     timeout 20 grep -qm 1 UseCapability /mnt/ssi/events
-    refused 'Permission denied' say /mnt/ssi/node/n1/ctl cordon
+    unwritten 'Permission denied' say /mnt/ssi/node/n1/ctl cordon
     exec 9</mnt/ssi/kv/far
     ssictl cap revoke token
     refused 'Permission denied' cat <&9
