@@ -85,6 +85,7 @@ class Cluster:
         self.state = state
         self._config = None
         self._qemus = {}
+        self.off_since = None
 
     # State
 
@@ -450,6 +451,7 @@ class Cluster:
         command, timeout = ["true"], SYSTEMD_TIMEOUT_S if late else BOOT_TIMEOUT_S
         if self.is_copy(node):
             snapshot.resume(self.path(node, "qmp"))
+            self.outlast_uptime(node)
             command = ["/usr/lib/unum/boot", str(node)]
         try:
             status, _, said = channel.capture(self.path(node), command, timeout=patience.stretched(timeout))
@@ -462,6 +464,14 @@ class Cluster:
             raise Failure(f"n{node}: {said}")
         if not self.is_copy(node):
             self.set_clock(node)
+
+    def outlast_uptime(self, node: int) -> None:
+        """Holds a copy of the template, whose boot would seem to have begun before a single server went off."""
+        if self.off_since is not None and len(self.nodes) == 1:
+            _, uptime, _ = self.uptime(self.path(node))
+            self.freeze(node)
+            time.sleep(max(0, self.off_since + uptime + 1 - time.monotonic()))
+            self.thaw(node)
 
     def set_clock(self, node):
         """Sets the clock of a node that booted by itself. Raises Silent if that clock runs at a wrong speed.
@@ -551,6 +561,7 @@ class Cluster:
         if series:
             self.set_kernel(node, series)
         faulthandler.dump_traceback_later(LONG_S, repeat=True)
+        self.off_since = time.monotonic()
         self.power_on(node)
         self.boot(node)
         if self.config["ssi"]:

@@ -51,6 +51,8 @@ end_all() {
     pkill -KILL -f $TALK || true
     pkill -KILL -u 1000 || true
     soon remove_images
+    # The namespace would take the link along only later.
+    ip link delete inner 2>/dev/null || true
     ip netns delete outside 2>/dev/null || true
     rm -rf $LOGS /var/tmp/reboot.{lock,busy}
 }
