@@ -9,7 +9,7 @@
 //! time which have no known user.
 
 use super::refusal::{Judged, Refusal};
-use crate::image::ipc::{first_message, first_part, IpcKind, IpcObject, MAX_OBJECTS};
+use crate::image::ipc::{first_message, first_part, IpcId, IpcKind, IpcObject, MAX_OBJECTS};
 use crate::image::ipc::{CONTINUES, IS_COPY};
 use crate::image::{fixed, reg, ThreadState};
 use crate::proto::uapi::Reason;
@@ -19,9 +19,6 @@ use crate::sys::prelude::*;
 use crate::sys::spare::Meter;
 use crate::sys::task::TaskRef;
 use kernel::str::CString;
-
-/// The kind and the ID of an object.
-pub type IpcId = (IpcKind, u32);
 
 /// The object for which a thread has waited when it was stopped.
 pub(super) fn awaited_by(thread: &ThreadState) -> Option<IpcId> {
@@ -71,7 +68,7 @@ impl OwnIpc {
             for found in users.uses(kind) {
                 let id = (kind, found.id);
                 let is_copy = found.theirs == 0 && !awaited.is_some_and(|all| all.contains(&id));
-                if is_copy && !found.may_be_known() {
+                if is_copy && !found.may_be_known(kind) {
                     continue;
                 }
                 // Those that stand still have left their waits, and have no new children.
@@ -80,10 +77,20 @@ impl OwnIpc {
                 if found.others != 0 || others_need || !(is_copy || found.may_be_made()) {
                     return Err(refusal(id, ", which others use or have created"));
                 }
-                if own.0.len() >= MAX_OBJECTS {
-                    return Err(E2BIG.into());
-                }
-                let record = users.describe(kind, found.id)?;
+                let record = match own.0.len() < MAX_OBJECTS {
+                    true => users.describe(kind, found.id),
+                    false => Err(E2BIG),
+                };
+                let record = match record {
+                    Err(e) if is_copy && e == EIDRM => continue,
+                    Err(e) if is_copy && e == E2BIG => {
+                        return Err(refusal(
+                            id,
+                            " and other unused ones, which are too much: see ipcs",
+                        ));
+                    }
+                    record => record?,
+                };
                 meter.count(record.capacity())?;
                 if kind == IpcKind::Queue && !has_small_messages(&record) {
                     return Err(refusal(id, ", which has a message of more than 512 KiB"));

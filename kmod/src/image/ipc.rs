@@ -30,6 +30,9 @@ numbered! {
     }
 }
 
+/// The kind and the ID of an object.
+pub type IpcId = (IpcKind, u32);
+
 aligned! {
     /// Start of the body of [`super::Kind::Ipc`]: struct ssi_ipc of the C side. It belongs to the user of the first process.
     ///

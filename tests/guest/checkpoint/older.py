@@ -15,7 +15,7 @@ import threading
 import time
 
 CLONE3, USER = 435, 1000
-IPC_STAT, GETVAL, SETVAL = 2, 12, 16
+IPC_CREAT, IPC_STAT, GETVAL, SETVAL = 0o1000, 2, 12, 16
 libc = ctypes.CDLL(None)
 
 
@@ -60,7 +60,7 @@ with open("/proc/sys/kernel/ns_last_pid", "w") as cursor:
     cursor.write(str(thread - 1))
 threading.Thread(target=pass_on).start()
 become_user()
-messages, semaphores = libc.msgget(0, 0o600), libc.semget(0, 1, 0o600)
+messages, semaphores = libc.msgget(0, 0o600), libc.semget(os.getpid(), 1, IPC_CREAT | 0o600)
 if os.fork() == 0:
     os._exit(libc.semctl(semaphores, 0, SETVAL, 7))
 os.wait()

@@ -27,21 +27,26 @@ def own():
 
 
 def port():
-    """Three listeners share a port, and then keep further ones out."""
+    """Three listeners share a port, and then clear that option. Whether it keeps further ones out depends on the kernel."""
+
+    def admits_another():
+        with socket.socket() as late:
+            late.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+            try:
+                late.bind(first.getsockname())
+            except OSError:
+                return False
+        return True
+
     first = socket.create_server(("127.0.0.1", 0), reuse_port=True)
     group = [first] + [socket.create_server(first.getsockname(), reuse_port=True) for _ in range(2)]
     for one in group:
         one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 0)
+    unmoved = admits_another()
     yield
     assert not any(one.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT) for one in group)
     socket.create_connection(first.getsockname())
-    with socket.socket() as late:
-        late.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        try:
-            late.bind(first.getsockname())
-        except OSError:
-            return
-    raise AssertionError("a further socket has got the port")
+    assert admits_another() == unmoved
 
 
 def large():

@@ -38,7 +38,7 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     start(cluster)?;
     sh(cluster, N1, "names_lowest; ssictl drain --park")?;
     boot(cluster, N1)?;
-    let again = "older_go_on; one_pauses; ssictl drain --park; ssictl resume --parked; older_go_on; end_older";
+    let again = "older_go_on; one_pauses; place_is_taken; ssictl drain --park; ssictl resume --parked; older_go_on; end_older";
     sh(cluster, N1, again)
 }
 

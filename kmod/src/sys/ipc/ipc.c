@@ -195,6 +195,7 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 	if (!p)
 		return -ENOENT;
 	use->id = p->id;
+	use->key = p->key;
 	if (kind == SSI_IPC_SET) {
 		use_of_set(SET(p), use, tasks, n);
 	} else {

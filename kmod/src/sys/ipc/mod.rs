@@ -19,6 +19,8 @@ use kernel::error::to_result;
 pub struct Use {
     /// Its ID.
     pub id: u32,
+    /// Its key.
+    pub key: u32,
     /// Whether one of them has asked for its ID or may have inherited that, has used it last, or has to adjust it when it ends.
     pub theirs: u32,
     /// The same for another process that lives.
@@ -42,8 +44,8 @@ impl Use {
     }
 
     /// Whether no process is known to use it, but they may have got its ID before the module began to note that.
-    pub fn may_be_known(&self) -> bool {
-        let is_older = self.changed.max(self.started) <= askers::noted_since();
+    pub fn may_be_known(&self, kind: IpcKind) -> bool {
+        let is_older = self.started <= askers::noted_since() && askers::is_older(kind, self.id);
         self.is_of_user != 0 && is_older && self.theirs | self.others | self.waits == 0
     }
 }

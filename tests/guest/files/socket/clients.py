@@ -7,6 +7,7 @@ clients.py use DIRECTORY      uses both, and sends pings without privileges
 clients.py bus PATH           uses the D-Bus that listens there
 """
 
+import errno
 import os
 import shutil
 import socket
@@ -94,8 +95,9 @@ def use(directory):
     try:
         agent.getsockopt(socket.SOL_SOCKET, SO_PEERPIDFD)
         raise AssertionError("it has got a pidfd of a process on another node")
-    except ProcessLookupError:
-        pass
+    except OSError as error:
+        # Linux 6.12 has the latter for a peer that has ended.
+        assert error.errno in (errno.ESRCH, errno.EINVAL), error
     agent.sendall(struct.pack("!IB", 1, REQUEST_IDENTITIES))
     answer = read(agent, *struct.unpack("!I", read(agent, 4)))
     assert answer[0] == IDENTITIES_ANSWER and KEY.encode() in answer, answer
