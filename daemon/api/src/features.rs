@@ -33,10 +33,9 @@ impl Feature {
     /// The text of a refusal, which names the key and the machine.
     pub fn refusal(self) -> String {
         let key = serde_json::json!(self);
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         format!(
             "this is switched off on {}: its ssid.toml has `{} = false` under [features]",
-            host.trim(),
+            crate::host::name(),
             key.as_str().unwrap_or_default()
         )
     }

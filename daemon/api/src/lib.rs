@@ -19,6 +19,7 @@ pub mod failure;
 pub mod features;
 pub mod files;
 pub mod hash;
+pub mod host;
 pub mod json;
 pub mod lock;
 pub mod mounts;

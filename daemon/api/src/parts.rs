@@ -53,10 +53,9 @@ impl Part {
         if is_there {
             return Ok(());
         }
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let text = format!(
             "{} lacks a part of Unum: run `apt install {package}` there",
-            host.trim()
+            crate::host::name()
         );
         Err(Failure::declined(NOT_INSTALLED, text))
     }

@@ -4,13 +4,14 @@
 
 use std::fmt::Write as _;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use crate::check::LOADED_MODULE;
+use crate::host;
 
 /// The directory of the record, relative to the root directory. It outlasts a join and a leave.
 const DIRECTORY: &str = "var/lib/ssid/history";
@@ -37,11 +38,6 @@ pub struct Build {
     pub module: String,
 }
 
-fn text(root: &Path, path: &str) -> String {
-    let text = fs::read_to_string(root.join(path)).unwrap_or_default();
-    text.trim().to_owned()
-}
-
 /// The hexadecimal ID in a note such as [`LOADED_MODULE`].
 pub fn build_id(note: &[u8]) -> String {
     note.iter().skip(16).fold(String::new(), |mut id, byte| {
@@ -50,17 +46,12 @@ pub fn build_id(note: &[u8]) -> String {
     })
 }
 
-/// The kernel's ID of this boot of the machine with this `root` directory.
-pub fn boot(root: &Path) -> String {
-    text(root, "proc/sys/kernel/random/boot_id")
-}
-
 impl Build {
     /// What runs on the machine with this `root` directory.
     pub fn running(root: &Path) -> Self {
         Self {
-            release: text(root, "proc/sys/kernel/osrelease"),
-            version: text(root, "proc/sys/kernel/version"),
+            release: host::line(root, "proc/sys/kernel/osrelease"),
+            version: host::line(root, "proc/sys/kernel/version"),
             module: build_id(&fs::read(root.join(LOADED_MODULE)).unwrap_or_default()),
         }
     }
@@ -72,7 +63,7 @@ impl Build {
 pub enum Verdict {
     /// The test has no result yet. This is on the disk before the test begins, so that the next boot knows of a crash.
     Begun {
-        /// See [`boot`].
+        /// See [`host::boot`].
         boot: String,
         /// The first one is 1.
         attempt: u32,
@@ -193,12 +184,7 @@ impl Proofs {
         let new = verdict.map(|verdict| Entry { build, verdict });
         all.kernels.splice(..0, new);
         all.kernels.truncate(MAX_BUILDS);
-        let new = path.join(FILE).with_extension("new");
-        let mut file = File::create(&new)?;
-        file.write_all(&serde_json::to_vec(&all)?)?;
-        file.sync_all()?;
-        fs::rename(new, path.join(FILE))?;
-        directory.sync_all()?;
+        host::replace(&path.join(FILE), &serde_json::to_vec(&all)?)?;
         File::open(path.join(".."))?.sync_all()
     }
 }

@@ -60,10 +60,9 @@ struct Uptime {
 
 impl Uptime {
     fn now() -> Self {
-        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
         let time = ClockId::CLOCK_BOOTTIME.now().map(Duration::from);
         Self {
-            boot: boot.unwrap_or_default().trim().to_owned(),
+            boot: unum_api::host::boot("/".as_ref()),
             ms: u64::try_from(time.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
         }
     }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
-use unum_api::proof::{self, Build, Finding, Proofs, SUBJECT, SUBJECT_UID, Step, Verdict};
+use unum_api::proof::{Build, Finding, Proofs, SUBJECT, SUBJECT_UID, Step, Verdict};
 
 use super::error::{Result, declined};
 use super::{Images, connections, lock, on_thread, wait};
@@ -79,7 +79,10 @@ impl Proof {
     /// Blocks.
     fn step(&self) -> Step {
         let (all, running) = (Proofs::read(root()), Build::running(root()));
-        let step = Step::of(all.verdict(|one| *one == running), &proof::boot(root()));
+        let step = Step::of(
+            all.verdict(|one| *one == running),
+            &unum_api::host::boot(root()),
+        );
         match (step, &*lock(&self.failure)) {
             (Step::Test(_), Some(why)) => Step::Wait(why.clone()),
             (step, _) => step,

@@ -270,10 +270,9 @@ pub async fn announce(own: NodeId, module: &Kmod, shells: Vec<u32>) {
             terminals.extend(proc::terminal(pid));
         }
     }
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let text = format!(
         "\r\nunum: this shell has moved. Its commands now run on {} ({own}).\r\n",
-        name.trim()
+        unum_api::host::name()
     );
     for path in terminals {
         let terminal = File::options()

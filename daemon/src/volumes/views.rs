@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use unum_api::host::replace;
 use unum_api::parts::Part;
 use unum_state::State;
 use unum_state::reach::Reach;
-use unum_volume::{DIRECTORY, Phase, RECORDS, Record, SiteRole, View, replace};
+use unum_volume::{DIRECTORY, Phase, RECORDS, Record, SiteRole, View};
 
 use super::{Known, ids, number, removals};
 use crate::base::command;

@@ -6,8 +6,7 @@
 mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
@@ -501,24 +500,6 @@ impl View {
         let view: Self = serde_json::from_slice(&fs::read(Self::path(name)).ok()?).ok()?;
         (view.record.name == name && view.record.fault().is_none()).then_some(view)
     }
-}
-
-/// Gives a file these contents in one step that outlives a power cut. Returns whether it had others.
-///
-/// # Errors
-/// Those of the file system.
-pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<bool> {
-    if fs::read(path).is_ok_and(|old| old == bytes) {
-        return Ok(false);
-    }
-    let new = path.with_added_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(new, path)?;
-    File::open(path.with_file_name("."))?
-        .sync_all()
-        .map(|()| true)
 }
 
 #[cfg(test)]

@@ -117,7 +117,10 @@ impl Root<'_> {
     }
 
     fn holds_programs(&self, verdict: Option<&Verdict>) -> bool {
-        matches!(Step::of(verdict, &proof::boot(self.0)), Step::Wait(_))
+        matches!(
+            Step::of(verdict, &unum_api::host::boot(self.0)),
+            Step::Wait(_)
+        )
     }
 
     /// Why a kernel with this module would resume no program. The text goes on from the name of the kernel.

@@ -4,7 +4,7 @@
 
 use std::process::Command;
 
-use unum_api::proof::{self, Proofs, Verdict};
+use unum_api::proof::{Proofs, Verdict};
 
 use super::remedy::{ENROLLED, OWN_KEYS};
 use super::*;
@@ -347,7 +347,7 @@ fn after_a_failed_self_test_the_best_other_kernel_is_named() {
     // Programs that were started on 7.3 do not resume on 6.12.
     machine.boot("7.3.4+deb13-amd64", "/bin/sh", None);
     let (boot, attempt) = ("an earlier one".to_owned(), 1);
-    assert_ne!(boot, proof::boot(machine.0.path()));
+    assert_ne!(boot, unum_api::host::boot(machine.0.path()));
     machine.boot(
         "7.3.8+deb13-amd64",
         "/bin/cat",

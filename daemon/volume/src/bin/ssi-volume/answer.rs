@@ -257,13 +257,9 @@ pub fn answer(
     (to, question): &(u64, Question),
     control: &Control,
 ) -> Answer {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
-        .unwrap_or_default()
-        .trim()
-        .to_owned();
     let mut answer = Answer {
         to: *to,
-        host,
+        host: unum_api::host::name(),
         ..Answer::default()
     };
     answer.obstacle = examine(machine, view, question, control, &mut answer)

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use unum_volume::{DIRECTORY, Record, Replica, SiteRole, View, replace};
+use unum_api::host::replace;
+use unum_volume::{DIRECTORY, Record, Replica, SiteRole, View};
 
 const UNITS: &str = "/etc/systemd/system";
 /// With a short `timeo`, a client soon gives up the connection to a dead server. Its requests never fail.

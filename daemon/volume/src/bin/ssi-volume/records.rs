@@ -30,7 +30,7 @@ pub fn prepare(directory: &Path) -> Result<()> {
     builder.recursive(true).mode(0o700).create(directory)?;
     let database = directory.join("main.sqlite");
     if !database.exists() {
-        unum_volume::replace(&database, &empty_database())?;
+        unum_api::host::replace(&database, &empty_database())?;
     } else if database.metadata()?.len() > 0 && !directory.join("main.sqlite-journal").exists() {
         let file = OpenOptions::new().write(true).open(database)?;
         file.write_all_at(&WITH_LOG.1, WITH_LOG.0)?;
