@@ -31,14 +31,15 @@ impl Closes {
         let Some(fd) = &self.inotify else {
             return false;
         };
-        let once = WatchFlags::CLOSE_WRITE | WatchFlags::ONESHOT;
+        // Before Linux 6.13, a write in the same tick as the last one changes no time.
+        let once = WatchFlags::CLOSE_WRITE | WatchFlags::MODIFY | WatchFlags::ONESHOT;
         self.watched.len() < MAX_WATCHED
             && inotify::add_watch(fd, file.path(), once)
                 .map(|number| self.watched.insert(number, id))
                 .is_ok()
     }
 
-    /// The files that a writer has closed. They are not watched any more.
+    /// The files that a writer has changed or closed. They are not watched any more.
     pub(super) fn take(&mut self) -> Vec<Id> {
         let (mut closed, mut buffer) = (Vec::new(), [MaybeUninit::uninit(); 1024]);
         if let Some(fd) = &self.inotify {
@@ -48,5 +49,23 @@ impl Closes {
             }
         }
         closed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    #[test]
+    fn a_write_counts_while_its_file_stays_open() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        let found = Found::of(file.as_file().try_clone().unwrap()).unwrap();
+        let mut closes = Closes::default();
+        assert!(closes.watch(&found, Id::default()));
+        assert!(closes.take().is_empty());
+        file.write_all(b"x").unwrap();
+        assert_eq!(closes.take(), [Id::default()]);
     }
 }
