@@ -327,10 +327,7 @@ impl Images {
                 .ok_or_else(|| no_image(&ask.id))
         };
         if holder.is_none() && file.is_none() {
-            let claim = match own()? {
-                head if ask.deed() == Deed::Restart => self.claim_to_resume(&head)?,
-                head => self.store.claim(&ask.id, head.uid, false)?,
-            };
+            let claim = self.claim_for(ask.deed(), &*own()?)?;
             return Ok((claim, Head::clone(&*own()?)));
         }
         let claim = self.store.claim(&new_id(0)?, user.uid, !user.is_admin)?;

@@ -46,6 +46,8 @@ const AGAIN: Duration = Duration::from_secs(5);
 const STORE_AGAIN: Duration = Duration::from_secs(2);
 /// How long a start waits for another one of the same image.
 const ATTEMPT_IN: Duration = Duration::from_secs(90);
+/// How long a request waits for an image whose head is being written.
+const AMENDED_IN: Duration = Duration::from_secs(5);
 /// The time between two looks at a self-test that has no good result yet.
 const PROOF_AGAIN: Duration = Duration::from_secs(2);
 /// How long logins wait for a self-test that has no quorum.
@@ -213,10 +215,15 @@ impl Images {
         }
     }
 
-    /// Claims an image for a start. If it is parked, an attempt of this daemon may be under way, and the claim waits for that. Blocks.
-    pub(in crate::checkpoint) fn claim_to_resume(&self, head: &Head) -> Result<Claim> {
+    /// Claims an image for a user's start or removal. The claim waits while this daemon amends the image, and before a start of a parked
+    /// one also for an attempt that is under way. Blocks.
+    pub(in crate::checkpoint) fn claim_for(&self, deed: Deed, head: &Head) -> Result<Claim> {
         let is_parked = |head: &Head| head.purpose() == Purpose::Parked;
-        let until = Instant::now() + ATTEMPT_IN;
+        let longest = match deed == Deed::Restart && is_parked(head) {
+            true => ATTEMPT_IN,
+            false => AMENDED_IN,
+        };
+        let until = Instant::now() + longest;
         loop {
             let claimed = self.store.claim(&head.id, head.uid, false);
             if is_parked(head) && !self.store.head(&head.id).is_some_and(|now| is_parked(&now)) {
@@ -224,7 +231,7 @@ impl Images {
                     "image-busy",
                     "it has just been resumed or removed",
                 ));
-            } else if claimed.is_ok() || !is_parked(head) || Instant::now() > until {
+            } else if claimed.is_ok() || Instant::now() > until {
                 return claimed;
             }
             std::thread::sleep(LOOK_EVERY);
