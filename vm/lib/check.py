@@ -30,7 +30,8 @@ INNOCENT = re.compile(
     re.VERBOSE,
 )
 
-UNSIGNED_OUT_OF_TREE = 1 << 12 | 1 << 13
+OUT_OF_TREE = 1 << 12
+UNSIGNED_OUT_OF_TREE = OUT_OF_TREE | 1 << 13
 
 TIMEOUT_S = 30
 
@@ -46,7 +47,8 @@ def taint(cluster, node):
     script = "cat /proc/sys/kernel/tainted; grep -c '^ssi ' /proc/modules"
     status, out, _ = channel.capture(cluster.path(node), ["sh", "-c", script], timeout=TIMEOUT_S)
     value, loaded = (int(word) for word in out.split())
-    wanted = {UNSIGNED_OUT_OF_TREE} if loaded else {UNSIGNED_OUT_OF_TREE, 0}
+    of_module = OUT_OF_TREE if cluster.config["secure-boot"] else UNSIGNED_OUT_OF_TREE
+    wanted = {of_module} if loaded else {of_module, 0}
     return None if value in wanted else f"the kernel's taint is {value}, not {max(wanted)}"
 
 

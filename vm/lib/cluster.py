@@ -449,6 +449,8 @@ class Cluster:
         """Waits for the agent. Gives a copy of the template the name and address of its node."""
         late = self.config["systemd"] and not self.config["stock"]
         command, timeout = ["true"], SYSTEMD_TIMEOUT_S if late else BOOT_TIMEOUT_S
+        if self.config["secure-boot"]:
+            self.wait_for_linux(node)
         if self.is_copy(node):
             snapshot.resume(self.path(node, "qmp"))
             self.outlast_uptime(node)
@@ -472,6 +474,14 @@ class Cluster:
             self.freeze(node)
             time.sleep(max(0, self.off_since + uptime + 1 - time.monotonic()))
             self.thaw(node)
+
+    def wait_for_linux(self, node: int) -> None:
+        """Waits until systemd writes to the console. OVMF opens the ports of the agent, and would swallow a request."""
+        deadline, said = time.monotonic() + patience.stretched(BOOT_TIMEOUT_S), b""
+        with open(self.path(node, "console.log"), "ab+") as console:
+            while b"systemd[1]" not in said and self.alive(node) and time.monotonic() < deadline:
+                time.sleep(1)
+                said += console.read()
 
     def set_clock(self, node):
         """Sets the clock of a node that booted by itself. Raises Silent if that clock runs at a wrong speed.
