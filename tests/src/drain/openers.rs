@@ -89,7 +89,7 @@ pub(super) fn drain_sudo(cluster: &Cluster) -> Result<()> {
         step(
             cluster,
             N1,
-            &format!("rm -r $SHARED /tmp/of-user; rmdir {SLICE}/*.scope {SLICE}"),
+            &format!("rm -r $SHARED /tmp/of-user; rmdir {SLICE}/*.scope; rmdir --ignore-fail-on-non-empty {SLICE}"),
         )
         .map(drop)
     })

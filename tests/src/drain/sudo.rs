@@ -221,7 +221,7 @@ pub(super) fn background(cluster: &Cluster) -> Result<()> {
             .sh(
                 N1,
                 &format!(
-                    "{}; rmdir {SLICE}/*.scope {SLICE}; rm /run/job.lock",
+                    "{}; rmdir {SLICE}/*.scope; rmdir --ignore-fail-on-non-empty {SLICE}; rm /run/job.lock",
                     end(idle)
                 ),
             )

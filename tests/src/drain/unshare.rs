@@ -212,7 +212,8 @@ fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
     )?;
     must_say(cluster, "drain n1", 1, &["/srv/box/secret differs there"])?;
     cluster.sh(N2, "rm /srv/box/secret; mv /srv/box/other /srv/box/secret")?;
-    let away = ("drain n1", "safe to reboot", N2);
+    // The drain warns of a sandbox that has written to /srv, which stays.
+    let away = ("drain n1", "n1 is empty", N2);
     for (words, said, on) in [
         away,
         ("node uncordon n1 --bring-back", "moved to n1", N1),
