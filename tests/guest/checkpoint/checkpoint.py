@@ -445,13 +445,13 @@ def rights():
 
 
 def closed_file():
-    sh("echo secret >data", 0)
+    """Root changes an input and closes it to the user. The program gets only what it could read before."""
+    sh("echo public >data", 0)
     job = Job("data = open('data')")
     job.suspend()
-    os.chmod("data", 0o600)
-    job.stays_stored("resume", "/data")
-    os.chmod("data", 0o644)
+    sh("chmod 600 data; echo secret >data", 0)
     job.start("resume")
+    assert job("data.read()") == "public\n"
 
 
 def account():
