@@ -99,7 +99,9 @@ mod tests {
             assert_eq!(error.to_string(), "the client has sent descriptors");
             drop((stream, closer));
             assert!(began.elapsed() < LINGER / 2);
-            assert_eq!(read(&client, &mut chunk).await.unwrap(), 0);
+            // A close with unread data resets the connection. It may have come already.
+            let end = read(&client, &mut chunk).await.map_err(|e| e.kind());
+            assert!(matches!(end, Ok(0) | Err(io::ErrorKind::ConnectionReset)));
         }
     }
 }
