@@ -129,6 +129,7 @@ impl kernel::Module for Ssi {
         memory::source::baselines::init();
         memory::source::forked::init();
         memory::source::forking::init();
+        adopt::copying::init();
         link::tape::playing::init();
         process::protected::protected::init();
         process::protected::frozen::init();

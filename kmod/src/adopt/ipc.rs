@@ -7,11 +7,16 @@ use super::parse::bad;
 use super::root::Root;
 use crate::base::bytes::joined;
 use crate::files::own::{memory_in, path_in, Object};
-use crate::image::ipc::{first_message, room_for, IpcKind, IpcObject, Semaphore, MAX_OBJECTS};
+use crate::image::ipc::{
+    first_message, room_for, IpcId, IpcKind, IpcObject, Semaphore, MAX_OBJECTS,
+};
+use crate::image::ipc::{CONTINUES, IS_COPY};
 use crate::image::{fixed, Kind, Records};
 use crate::puppet::{Puppet, Syscall, SCRATCH_BYTES};
 use crate::sys::prelude::*;
 use crate::sys::spare::Meter;
+use crate::sys::sync::table::table;
+use crate::sys::task::TaskRef;
 use crate::sys::{ipc, nr};
 use kernel::str::CString;
 use kernel::sync::Arc;
@@ -23,6 +28,13 @@ const UNDO: i16 = 0x1000;
 const CALLS: usize = 256;
 /// A semaphore or a short message takes about so many times more in the kernel than in an image.
 const GROWTH: usize = 8;
+/// Longest wait for another arrival that creates copies, ms.
+const TURN_MS: u32 = 30_000;
+
+table! {
+    /// The users for whom an arrival creates copies. Other arrivals must not find one that is not whole yet.
+    copying: ()
+}
 
 /// Creates those of the images, and adds them to `names`. `puppet_of` finds a thread of a process.
 ///
@@ -34,10 +46,40 @@ pub fn create_ipc(
     names: &mut Findable,
     puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>,
 ) -> Result {
+    let (mut turn, mut unfinished) = (None, None);
+    // A copy that is whole stays in any case, because the processes of another image may have found it.
+    let begin = |o: &IpcObject, id: IpcId| {
+        unfinished = None;
+        if o.continues != IS_COPY {
+            return create(o, id, root, names, &puppet_of).map(|()| true);
+        }
+        let creator = TaskRef::find(root.puppet.tid).ok_or(ESRCH)?;
+        if turn.is_none() {
+            let holder = Arc::new((), GFP_KERNEL)?;
+            turn = Some(copying::lock(creator.uid().into(), holder, TURN_MS)?);
+        }
+        let is_new = create_copy(o, id, root, &creator)?;
+        unfinished = is_new.then(|| Object::from(id));
+        Ok(is_new)
+    };
+    let filled = fill_all(images, root, begin, &puppet_of);
+    if let (Err(_), Some(copy)) = (&filled, unfinished) {
+        let _ = root.puppet.call(copy.removal());
+    }
+    filled
+}
+
+/// Gives each object its contents, if `begin` says that it has created that.
+fn fill_all(
+    images: &[u8],
+    root: &Root,
+    mut begin: impl FnMut(&IpcObject, IpcId) -> Result<bool>,
+    puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>,
+) -> Result {
     let mut records = Records::new(images);
     let mut room = 0..MAX_OBJECTS;
     let mut meter = Meter::default();
-    let mut last = None;
+    let (mut last, mut is_new) = (None, true);
     // The limit that the current queue needs for all its messages so far. They may span several records.
     let mut needed: u64 = 0;
     while let Some((kind, body)) = records.next_record().map_err(bad)? {
@@ -47,26 +89,17 @@ pub fn create_ipc(
         let (o, rest) = fixed::<IpcObject>(body).map_err(bad)?;
         meter.count(GROWTH.saturating_mul(body.len()))?;
         let kind = IpcKind::from_u32(o.kind).ok_or(EBADMSG)?;
-        let object = Object::from((kind, o.id));
-        if o.continues == 0 {
+        if o.continues != CONTINUES {
             room.next().ok_or(EBADMSG)?;
             needed = 0;
-            object
-                .create(&root.puppet, o.key, o.count.into())
-                .inspect_err(|e| {
-                    if *e == EEXIST {
-                        blame(root, object);
-                    }
-                })?;
-            names.add_object(object, false, root)?;
-            // Any program of a convoy may know the ID, so none may move on without the others.
-            for &pid in root.expected.companions.iter() {
-                note_asker(&*puppet_of(pid).ok_or(EBADMSG)?, o.kind, o.id)?;
-            }
+            is_new = begin(&o, (kind, o.id))?;
         } else if kind != IpcKind::Queue || last != Some((kind, o.id)) {
             return Err(EBADMSG);
         }
         last = Some((kind, o.id));
+        if !is_new {
+            continue;
+        }
         let mut values = KVVec::new();
         match kind {
             IpcKind::Set => {
@@ -91,6 +124,64 @@ pub fn create_ipc(
         root.puppet.ask(move || ipc::restore(&o, &values))?;
     }
     Ok(())
+}
+
+/// Creates an empty object that the processes use.
+#[inline(never)]
+fn create(
+    o: &IpcObject,
+    id: IpcId,
+    root: &Root,
+    names: &mut Findable,
+    puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>,
+) -> Result {
+    let object = Object::from(id);
+    match object.create(&root.puppet, o.key, o.count.into()) {
+        Err(e) if e == EEXIST => {
+            blame(root, object);
+            return Err(e);
+        }
+        created => created?,
+    }
+    names.add_object(object, false, root)?;
+    ipc::askers::note_older(id.0, o.id)?;
+    // Any program of a convoy may know the ID, so none may move on without the others.
+    for &pid in root.expected.companions.iter() {
+        note_asker(&*puppet_of(pid).ok_or(EBADMSG)?, o.kind, o.id)?;
+    }
+    Ok(())
+}
+
+/// Creates an empty copy, unless its ID or key is taken. Most copies are leftovers, which must not hold a program up.
+///
+/// # Errors
+/// `EEXIST` when the user has made another object with its ID, which the processes could take for theirs.
+#[inline(never)]
+fn create_copy(o: &IpcObject, id: IpcId, root: &Root, creator: &TaskRef) -> Result<bool> {
+    let (object, kind) = (Object::from(id), id.0);
+    // A semget(2) or msgget(2) would make the creator a user of the rival.
+    let rival = ipc::Users::new([creator].into_iter())?
+        .uses(kind)
+        .find(|one| one.id == o.id || o.key != 0 && one.key == o.key);
+    let created = match rival {
+        Some(one) if one.id != o.id || one.is_of_user == 0 => Err(EEXIST),
+        Some(one) if one.key == o.key && ipc::askers::is_older(kind, o.id) => return Ok(false),
+        Some(_) => {
+            blame(root, object);
+            return Err(EEXIST);
+        }
+        None => object.create(&root.puppet, o.key, o.count.into()),
+    };
+    if created == Err(EEXIST) {
+        pr_info!(
+            "process {}: the place of {object:?} is taken\n",
+            creator.tgid()
+        );
+        return Ok(false);
+    }
+    created?;
+    ipc::askers::forget(o.kind, o.id);
+    ipc::askers::note_older(kind, o.id).map(|()| true)
 }
 
 /// Has the puppet's process count as a user of an object.

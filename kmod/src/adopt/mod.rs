@@ -42,7 +42,7 @@ mod vdso;
 pub use self::awake::Awake;
 pub use self::check::check_image;
 pub use self::contents::Requests;
-pub use self::ipc::create_ipc;
+pub use self::ipc::{copying, create_ipc};
 pub use self::names::Findable;
 pub use self::namespaces::Sandboxes;
 pub use self::own::OwnFiles;

@@ -3,7 +3,6 @@
 //! Collection: a stopped process records the state that its threads share, and an image is written from that.
 
 use super::changes::Changes;
-use super::ipc::IpcId;
 use super::judge::judge_registers;
 use super::notes::{Collected, Sent};
 use super::own::{Names, OwnFiles};
@@ -11,6 +10,7 @@ use super::refusal::{Judged, Refusal};
 use super::stop::Standstill;
 use super::write::{write_image, Contents};
 use crate::files;
+use crate::image::ipc::IpcId;
 use crate::image::{self, SharedTables};
 use crate::link::Target;
 use crate::memory::origin::Range;

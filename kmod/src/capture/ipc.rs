@@ -4,20 +4,23 @@
 //!
 //! The module notes who asks for the ID of one. The kernel knows who has used it last, who waits for it, and whose end changes it. An
 //! object moves if all of these that live are among the processes, and if these may have created it.
+//!
+//! Nobody has noted who asked before the module was loaded. So processes that are as old get a copy of their user's objects of that
+//! time which have no known user.
 
 use super::refusal::{Judged, Refusal};
-use crate::image::ipc::{first_message, first_part, IpcKind, IpcObject, MAX_OBJECTS};
+use crate::image::ipc::{first_message, first_part, IpcId, IpcKind, IpcObject, MAX_OBJECTS};
+use crate::image::ipc::{CONTINUES, IS_COPY};
 use crate::image::{fixed, reg, ThreadState};
+use crate::link::Target;
 use crate::proto::uapi::Reason;
+use crate::proto::wire::since;
 use crate::sys::ipc::Users;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::spare::Meter;
 use crate::sys::task::TaskRef;
 use kernel::str::CString;
-
-/// The kind and the ID of an object.
-pub type IpcId = (IpcKind, u32);
 
 /// The object for which a thread has waited when it was stopped.
 pub(super) fn awaited_by(thread: &ThreadState) -> Option<IpcId> {
@@ -42,41 +45,74 @@ fn refusal((kind, id): IpcId, why: &str) -> Refusal {
     }
 }
 
-/// The objects of some processes, and their descriptions.
+/// An object, and its description.
+struct Described {
+    id: IpcId,
+    record: KVVec<u8>,
+    is_copy: bool,
+}
+
+/// The objects of some processes.
 #[derive(Default)]
-pub struct OwnIpc(KVVec<(IpcId, KVVec<u8>)>);
+pub struct OwnIpc(KVVec<Described>);
 
 impl OwnIpc {
     /// Finds those of these processes, whose root comes first. `awaited` are those for which they have waited when they were
     /// stopped; `None` if they run.
     ///
     /// # Errors
-    /// [`Reason::SysvIpc`] when they use one that cannot move; [`Reason::TooLarge`].
-    pub fn of(processes: &[(u32, &TaskRef)], awaited: Option<&[IpcId]>) -> Judged<Self> {
+    /// [`Reason::SysvIpc`] when they use one that cannot move; [`Reason::TooLarge`]; [`Reason::OlderModule`].
+    pub fn of(
+        processes: &[(u32, &TaskRef)],
+        awaited: Option<&[IpcId]>,
+        target: &Target,
+    ) -> Judged<Self> {
         let users = Users::new(processes.iter().map(|p| p.1))?;
         let mut own = Self::default();
         let mut meter = Meter::default();
         for kind in IpcKind::ALL {
             for found in users.uses(kind) {
                 let id = (kind, found.id);
-                if found.theirs == 0 && !awaited.is_some_and(|all| all.contains(&id)) {
+                let is_copy = found.theirs == 0 && !awaited.is_some_and(|all| all.contains(&id));
+                if is_copy && !found.may_be_known(kind) {
                     continue;
+                }
+                if is_copy && !target.has(since::IPC_COPIES) {
+                    let what = b"a program that may know unused System V objects: see ipcs";
+                    return Err(Refusal::named(Reason::OlderModule, 0, what));
                 }
                 // Those that stand still have left their waits, and have no new children.
                 let others_need =
                     (found.waits != 0 || found.is_inherited != 0) && awaited.is_some();
-                if found.others != 0 || others_need || found.may_be_made == 0 {
+                if found.others != 0 || others_need || !(is_copy || found.may_be_made()) {
                     return Err(refusal(id, ", which others use or have created"));
                 }
-                if own.0.len() >= MAX_OBJECTS {
-                    return Err(E2BIG.into());
-                }
-                let record = users.describe(kind, found.id)?;
+                let record = match own.0.len() < MAX_OBJECTS {
+                    true => users.describe(kind, found.id),
+                    false => Err(E2BIG),
+                };
+                let record = match record {
+                    Err(e) if is_copy && e == EIDRM => continue,
+                    Err(e) if is_copy && e == E2BIG => {
+                        return Err(refusal(
+                            id,
+                            " and other unused ones, which are too much: see ipcs",
+                        ));
+                    }
+                    record => record?,
+                };
                 meter.count(record.capacity())?;
                 if kind == IpcKind::Queue && !has_small_messages(&record) {
                     return Err(refusal(id, ", which has a message of more than 512 KiB"));
                 }
-                own.0.push((id, record), GFP_KERNEL)?;
+                own.0.push(
+                    Described {
+                        id,
+                        record,
+                        is_copy,
+                    },
+                    GFP_KERNEL,
+                )?;
             }
         }
         Ok(own)
@@ -88,7 +124,7 @@ impl OwnIpc {
     /// [`Reason::SysvIpc`].
     pub fn must_be_unchanged(&self, processes: &[(u32, &TaskRef)]) -> Judged<()> {
         let users = Users::new(processes.iter().map(|p| p.1))?;
-        for (id, record) in &self.0 {
+        for Described { id, record, .. } in self.0.iter().filter(|one| !one.is_copy) {
             let is_awaited = users.uses(id.0).any(|u| u.id == id.1 && u.waits != 0);
             if is_awaited || !users.describe(id.0, id.1).is_ok_and(|now| *now == **record) {
                 return Err(refusal(*id, ", which another process has just used"));
@@ -99,23 +135,29 @@ impl OwnIpc {
 
     /// Passes their records to `record`. The messages of a queue may need several.
     pub(super) fn write(&self, mut record: impl FnMut(&IpcObject, &[u8]) -> Result) -> Result {
-        for ((kind, _), described) in &self.0 {
-            let (mut head, mut rest) = fixed::<IpcObject>(described).map_err(|_| EINVAL)?;
-            while head.continues == 0 || !rest.is_empty() {
-                let (part, more) = match kind {
+        for one in &self.0 {
+            let (mut head, mut rest) = fixed::<IpcObject>(&one.record).map_err(|_| EINVAL)?;
+            head.continues = if one.is_copy { IS_COPY } else { 0 };
+            while head.continues != CONTINUES || !rest.is_empty() {
+                let (part, more) = match one.id.0 {
                     IpcKind::Set => (rest, &[][..]),
                     IpcKind::Queue => first_part(rest).map_err(|_| EINVAL)?,
                 };
                 record(&head, part)?;
-                (head.continues, rest) = (1, more);
+                (head.continues, rest) = (CONTINUES, more);
             }
         }
         Ok(())
     }
 
-    /// Their kinds and IDs.
+    /// Whether some are copies.
+    pub(super) fn has_copies(&self) -> bool {
+        self.0.iter().any(|one| one.is_copy)
+    }
+
+    /// The kinds and IDs of those that leave with the processes.
     pub(super) fn ids(&self) -> impl Iterator<Item = IpcId> + '_ {
-        self.0.iter().map(|one| one.0)
+        self.0.iter().filter(|one| !one.is_copy).map(|one| one.id)
     }
 }
 

@@ -305,7 +305,7 @@ pub(super) fn own_files(
     devices: &[Device],
     converted: &[Inode],
 ) -> Judged<OwnFiles> {
-    OwnIpc::of(processes, None)?;
+    OwnIpc::of(processes, None, target)?;
     OwnFiles::of(&Together {
         processes,
         has: &|pid| processes.iter().any(|p| p.0 == pid),

@@ -34,7 +34,7 @@ mod write;
 
 pub use collect::Snapshot;
 pub use conversion::{convert, converting, wait_for_conversion, wait_for_release};
-pub use ipc::{IpcId, OwnIpc};
+pub use ipc::OwnIpc;
 pub use judge::{at_home, check, is_away, judge, judge_machine, settled, Children, Move};
 pub use limits::{members_for, Limit};
 pub use mappings::suits_fork;

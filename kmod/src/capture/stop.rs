@@ -6,10 +6,11 @@
 //! Before the commit, it can be released as if nothing had happened. After the commit, it becomes a deputy.
 
 use super::changes::Changes;
-use super::ipc::{awaited_by, IpcId};
+use super::ipc::awaited_by;
 use super::notes::Noted;
 use super::refusal::{Judged, Refusal};
 use crate::base::index::index;
+use crate::image::ipc::IpcId;
 use crate::image::{Cut, MAX_THREADS};
 use crate::link::Target;
 use crate::proto::uapi::Reason;

@@ -151,7 +151,7 @@ pub(super) fn write_image(
 fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<()> {
     let shared = c.shared;
     let process = ProcessRecord {
-        version: c.target.image_version(),
+        version: c.target.image_version(own.ipc.has_copies()),
         pid: c.pid,
         threads: c.threads.len() as u32,
         hops: c.hops,

@@ -15,6 +15,11 @@ pub const MAX_OBJECT_BYTES: usize = 32 << 20;
 /// Maximum size of the messages in one record.
 const PART_BYTES: usize = MAX_RECORD_BYTES - size_of::<IpcObject>();
 
+/// The record only has more messages of the queue in the record before it.
+pub const CONTINUES: u32 = 1;
+/// The object has stayed where it was, because the processes are not known to use it. Other images may have it, too.
+pub const IS_COPY: u32 = 2;
+
 numbered! {
     /// The kind of an [`IpcObject`].
     pub enum IpcKind: u32 {
@@ -24,6 +29,9 @@ numbered! {
         Queue = 1,
     }
 }
+
+/// The kind and the ID of an object.
+pub type IpcId = (IpcKind, u32);
 
 aligned! {
     /// Start of the body of [`super::Kind::Ipc`]: struct ssi_ipc of the C side. It belongs to the user of the first process.
@@ -46,7 +54,7 @@ aligned! {
         pub creator_gid: u32,
         /// The number of its semaphores or messages.
         pub count: u32,
-        /// 1 if the record only has more messages of the queue in the record before it; otherwise 0.
+        /// [`CONTINUES`], [`IS_COPY`], or 0.
         pub continues: u32,
         /// How many bytes a queue holds.
         pub room: u64,

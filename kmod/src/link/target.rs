@@ -56,10 +56,11 @@ impl Target {
         self.for_good
     }
 
-    /// The version that images for it name. Any node may get a stored image, and can skip what [`since::OPENERS`] adds.
-    pub fn image_version(&self) -> u32 {
+    /// The version that an image for it names. Any node may get a stored image, and can skip what [`since::OPENERS`] adds, but not
+    /// what [`since::IPC_COPIES`] does.
+    pub fn image_version(&self, has_ipc_copies: bool) -> u32 {
         match self.stored {
-            Some(_) if self.version == since::OPENERS => OLDEST_STORED,
+            Some(_) if self.version == since::IPC_COPIES && !has_ipc_copies => OLDEST_STORED,
             _ => self.version.into(),
         }
     }

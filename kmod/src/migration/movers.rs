@@ -337,7 +337,7 @@ impl Movers {
         let terminals = self.terminals(m)?;
         let mut own = self.own_files(m)?;
         own.terminals = terminals;
-        own.ipc = self.own_ipc()?;
+        own.ipc = self.own_ipc(m)?;
         self.collect(m, own.names()?)?;
         own.note_states(&puppet)?;
         if self.members.is_empty() {
@@ -482,12 +482,12 @@ impl Movers {
     }
 
     /// The System V semaphores and queues that only these processes use.
-    fn own_ipc(&self) -> Judged<OwnIpc> {
+    fn own_ipc(&self, m: &Leaving) -> Judged<OwnIpc> {
         let mut awaited = KVec::new();
         for one in &self.all {
             one.snapshot.awaited(&mut awaited)?;
         }
-        OwnIpc::of(&self.processes()?, Some(&awaited))
+        OwnIpc::of(&self.processes()?, Some(&awaited), &m.there)
     }
 
     /// Checks that no other process has begun to use their System V objects since the image was written.

@@ -40,7 +40,7 @@ pub struct Versions {
 /// The versions that this module speaks.
 pub const SPOKEN: Versions = Versions {
     oldest: 8,
-    newest: 8,
+    newest: 9,
 };
 
 /// The first version that has each feature. Without it, a module does not know the frames or records of that feature, so it
@@ -68,6 +68,8 @@ pub mod since {
     pub const DETACHED_PIDFDS: u16 = 8;
     /// A call on a socket names its caller if that uses the deputy of an ancestor.
     pub const SOCKET_CALLERS: u16 = 8;
+    /// Images have copies of the System V objects that processes may have asked for before the module was loaded.
+    pub const IPC_COPIES: u16 = 9;
 }
 
 impl Versions {

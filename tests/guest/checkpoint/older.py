@@ -2,6 +2,7 @@
 """Becomes a program of the user that has run for months: older.py PID CHILD THREAD. Root starts it with these IDs.
 
 It counts, and needs its child and its thread for each number. The ID of the thread is only chosen while no module is loaded.
+It also has System V semaphores and a queue that it never uses, and that only a child which has ended has changed.
 """
 
 import ctypes
@@ -14,6 +15,8 @@ import threading
 import time
 
 CLONE3, USER = 435, 1000
+IPC_CREAT, IPC_STAT, GETVAL, SETVAL = 0o1000, 2, 12, 16
+libc = ctypes.CDLL(None)
 
 
 def fork_as(pid):
@@ -57,7 +60,13 @@ with open("/proc/sys/kernel/ns_last_pid", "w") as cursor:
     cursor.write(str(thread - 1))
 threading.Thread(target=pass_on).start()
 become_user()
+messages, semaphores = libc.msgget(0, 0o600), libc.semget(os.getpid(), 1, IPC_CREAT | 0o600)
+if os.fork() == 0:
+    os._exit(libc.semctl(semaphores, 0, SETVAL, 7))
+os.wait()
 for count in itertools.count():
+    assert libc.msgctl(messages, IPC_STAT, ctypes.create_string_buffer(256)) == 0
+    assert libc.semctl(semaphores, 0, GETVAL) == 7
     asked.put(b"x")
     os.read(from_child, 1)
     os.kill(child, 0)

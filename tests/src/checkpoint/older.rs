@@ -38,7 +38,7 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     start(cluster)?;
     sh(cluster, N1, "names_lowest; ssictl drain --park")?;
     boot(cluster, N1)?;
-    let again = "older_go_on; ssictl drain --park; ssictl resume --parked; older_go_on; end_all";
+    let again = "older_go_on; one_pauses; place_is_taken; ssictl drain --park; ssictl resume --parked; older_go_on; end_older";
     sh(cluster, N1, again)
 }
 
@@ -64,5 +64,5 @@ fn join(cluster: &Cluster) -> Result<()> {
         boot(cluster, N1)?;
     }
     whole(cluster, N1, &["n1", "n2"])?;
-    sh(cluster, N1, "older_go_on; end_all")
+    sh(cluster, N1, "older_go_on; end_older")
 }

@@ -10,6 +10,7 @@ OLDER=("$LOW 50010 60000" '50000 3000000 300100' '131500 170000 2000000' '300000
 
 start_older() {
     echo 4194304 >/proc/sys/kernel/pid_max
+    leftover user 77
     for ids in "${OLDER[@]}"; do
         install -m 644 -o user /dev/null "$LOGS/${ids%% *}.log"
         # shellcheck disable=SC2086 # Three arguments.
@@ -32,6 +33,36 @@ older_run() {
 older_go_on() {
     soon none_is_parked
     older_run
+}
+
+# A program that is stored leaves the System V objects to the others, who may know them too.
+one_pauses() {
+    for _ in 1 2; do
+        ssictl suspend 50000
+        talks $LOW 131500 300000
+        ssictl resume 50000
+    done
+    older_run
+}
+
+# leftover AS ID - makes semaphores that nobody uses.
+leftover() { echo "$2" >/proc/sys/kernel/sem_next_id && $1 ipcmk -S 1; }
+
+# The place of a leftover is taken while a program that has a copy of it is stored.
+place_is_taken() {
+    ssictl suspend 50000
+    ipcrm -s 77
+    leftover user 77
+    refused 'semaphores with the key or the ID of 77' ssictl resume 50000
+    ipcrm -s 77
+    leftover env 77
+    ssictl resume 50000
+    older_run
+}
+
+end_older() {
+    end_all
+    ipcrm --all=sem --all=msg
 }
 
 # Only the lowest PID is at risk.

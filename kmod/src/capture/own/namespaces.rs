@@ -227,7 +227,10 @@ impl OwnFiles {
         // They are created and removed by system calls of a member, which may be inside.
         let is_sysv = |kind| matches!(kind, OwnKind::Segment | OwnKind::Attachment);
         if self.open.iter().any(|o| is_sysv(o.kind))
-            || OwnIpc::of(together.processes, None)?.ids().next().is_some()
+            || OwnIpc::of(together.processes, None, together.target)?
+                .ids()
+                .next()
+                .is_some()
         {
             return Err(Refusal::named(
                 Reason::SysvIpc,

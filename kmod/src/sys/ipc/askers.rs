@@ -3,14 +3,16 @@
 //! The processes that have got the ID of semaphores or of a message queue from semget(2) or msgget(2). The kernel does not note them,
 //! and a process that has not used the object yet would leave it behind.
 
+use super::Users;
 use crate::image::ipc::IpcKind;
 use crate::proto::share::{group_of, GROUPS};
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{Entry, Probe};
 use crate::sys::probe::syscall;
 use crate::sys::sync::table::table;
+use crate::sys::task::TaskRef;
 use crate::sys::{c, task};
-use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
 use kernel::sync::Arc;
 
 /// The most notes of one group of users. Beyond it, a process counts as a user of an object only when it has used that.
@@ -18,10 +20,15 @@ const MAX_NOTES: u32 = 16384;
 static COUNTS: [AtomicU32; GROUPS] = [const { AtomicU32::new(0) }; GROUPS];
 /// The second in which the notes of all processes that have ended were last dropped.
 static SWEPT_AT: AtomicU64 = AtomicU64::new(0);
+static NOTED_SINCE: AtomicI64 = AtomicI64::new(0);
 
 table! {
     /// By [`key`]. The lock is taken under that of an object.
     notes: Note
+}
+table! {
+    /// The objects that are older than the module, or come from an image. By [`key`] without a process.
+    older: ()
 }
 
 fn key(kind: u32, id: u32, pid: u32) -> u64 {
@@ -120,8 +127,32 @@ unsafe fn removes(call: &mut Entry) {
     if let Some(kind) = kind_of(call.argument(0)) {
         // SAFETY: The caller has locked the object.
         let id = unsafe { (*call.pointer::<c::kern_ipc_perm>(1)).id };
-        after(key(kind, id as u32, 0)).for_each(|(key, _)| drop(notes::remove(key)));
+        forget(kind, id as u32);
+        drop(older::remove(key(kind, id as u32, 0)));
     }
+}
+
+/// Drops the notes about an object. Does not sleep.
+pub fn forget(kind: u32, id: u32) {
+    after(key(kind, id, 0)).for_each(|(key, _)| drop(notes::remove(key)));
+}
+
+/// Whether processes may have got the ID of an object when the module did not note that.
+pub fn is_older(kind: IpcKind, id: u32) -> bool {
+    older::peek(key(kind as u32, id, 0), |&()| ()).is_some()
+}
+
+/// Makes [`is_older`] true of an object.
+///
+/// # Errors
+/// `ENOMEM`.
+pub fn note_older(kind: IpcKind, id: u32) -> Result {
+    older::replace(key(kind as u32, id, 0), Arc::new((), GFP_KERNEL)?)
+}
+
+/// From when on there are notes, s since 1970, rounded up.
+pub fn noted_since() -> i64 {
+    NOTED_SINCE.load(Relaxed)
 }
 
 /// The next process after `pid` that has got the ID of an object, or 0. Does not sleep.
@@ -139,12 +170,23 @@ impl IdWatch {
     /// Starts that.
     ///
     /// # Errors
-    /// `ENOENT` when this kernel lacks the functions that are watched.
+    /// `ENOENT` when this kernel lacks the functions that are watched; `ENOMEM`.
     pub fn new() -> Result<Self> {
         notes::init();
+        older::init();
         // SAFETY: The handlers are for these functions.
         let probe = unsafe { Probe::new(&[(c"ipc_rmid", removes), (c"ipcget", asks)], None)? };
-        Ok(Self(Some(probe)))
+        // SAFETY: No preconditions.
+        let now = unsafe { c::ktime_get_real_seconds() };
+        NOTED_SINCE.store(now.saturating_add(1), Relaxed);
+        let (this, caller) = (Self(Some(probe)), TaskRef::find(task::tid()).ok_or(ESRCH)?);
+        let anybody = Users::new([&caller].into_iter())?;
+        for kind in IpcKind::ALL {
+            anybody
+                .uses(kind)
+                .try_for_each(|one| note_older(kind, one.id))?;
+        }
+        Ok(this)
     }
 }
 
@@ -152,5 +194,6 @@ impl Drop for IdWatch {
     fn drop(&mut self) {
         drop(self.0.take());
         notes::keys().for_each(|key| drop(notes::remove(key)));
+        older::keys().for_each(|key| drop(older::remove(key)));
     }
 }

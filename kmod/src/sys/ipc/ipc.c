@@ -180,8 +180,6 @@ static void use_of_set(struct sem_array *set, struct ssi_ipc_use *use, struct ta
  */
 int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, struct ssi_ipc_use *use)
 {
-	/* The times are in seconds, and may be those of another node. */
-	time64_t started = ktime_get_real_seconds() - 2;
 	struct kern_ipc_perm *p;
 	kuid_t user;
 
@@ -190,12 +188,14 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 	guard(rcu)();
 	if (!pid_alive(tasks[0]))
 		return -ENOENT;
-	started -= (s64)(ktime_get_boottime_ns() - tasks[0]->group_leader->start_boottime) / NSEC_PER_SEC;
+	use->started = ktime_get_real_seconds() -
+		       (s64)(ktime_get_boottime_ns() - tasks[0]->group_leader->start_boottime) / NSEC_PER_SEC;
 	user = __task_cred(tasks[0])->euid;
 	p = lock_next(kind, &index);
 	if (!p)
 		return -ENOENT;
 	use->id = p->id;
+	use->key = p->key;
 	if (kind == SSI_IPC_SET) {
 		use_of_set(SET(p), use, tasks, n);
 	} else {
@@ -205,8 +205,8 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 	}
 	for (u32 pid = 0; (pid = ssi_rs_next_asker(kind, p->id, pid));)
 		count_asker(use, find_pid_ns(pid, &init_pid_ns), p, tasks, n);
-	use->may_be_made = uid_eq(p->uid, user) && uid_eq(p->cuid, user) &&
-			   (kind == SSI_IPC_SET ? SET(p)->sem_ctime : QUEUE(p)->q_ctime) >= started;
+	use->is_of_user = uid_eq(p->uid, user) && uid_eq(p->cuid, user);
+	use->changed = kind == SSI_IPC_SET ? SET(p)->sem_ctime : QUEUE(p)->q_ctime;
 	spin_unlock(&p->lock);
 	use->is_inherited = use->theirs && leaves_copy(tasks, n);
 	return index;

@@ -13,22 +13,41 @@ use c::task_struct;
 use core::marker::PhantomData;
 use kernel::error::to_result;
 
-/// What some processes have to do with an object: struct ssi_ipc_use of the C side. All but the ID are 0 or 1.
+/// What some processes have to do with an object: struct ssi_ipc_use of the C side. The answers to questions are 0 or 1.
 #[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Use {
     /// Its ID.
     pub id: u32,
+    /// Its key.
+    pub key: u32,
     /// Whether one of them has asked for its ID or may have inherited that, has used it last, or has to adjust it when it ends.
     pub theirs: u32,
     /// The same for another process that lives.
     pub others: u32,
     /// Whether some process waits for it.
     pub waits: u32,
-    /// Whether they may have created it: it belongs to their user, and is not older than the first of them.
-    pub may_be_made: u32,
+    /// Whether their user has created it, and owns it.
+    pub is_of_user: u32,
     /// Whether it is theirs, and another process may have inherited its ID from one of them.
     pub is_inherited: u32,
+    /// When it was created or set last, s since 1970.
+    pub changed: i64,
+    /// When the first of them has started.
+    pub started: i64,
+}
+
+impl Use {
+    /// Whether they may have created it. The times are rounded, and may be those of another node.
+    pub fn may_be_made(&self) -> bool {
+        self.is_of_user != 0 && self.changed >= self.started.saturating_sub(2)
+    }
+
+    /// Whether no process is known to use it, but they may have got its ID before the module began to note that.
+    pub fn may_be_known(&self, kind: IpcKind) -> bool {
+        let is_older = self.started <= askers::noted_since() && askers::is_older(kind, self.id);
+        self.is_of_user != 0 && is_older && self.theirs | self.others | self.waits == 0
+    }
 }
 
 /// Processes, of which there is at least one.
