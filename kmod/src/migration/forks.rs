@@ -122,7 +122,7 @@ pub(super) fn copy_memory(leader: &TaskRef, snapshot: &Snapshot) -> Result<Optio
     let (tid, place) = (leader.tid(), mailbox()?);
     forking::insert(tid.into(), place.clone())?;
     let counts = leader.history().counts;
-    let _ = in_between(snapshot, |puppet| {
+    let waited = in_between(snapshot, |puppet| {
         let at = puppet.scratch();
         let call = Syscall::new(nr::CLONE3, &[at, 64])
             .with(at, joined(&[[FLAGS, 0, 0, 0, 0, 0, 0, 0].as_bytes()])?);
@@ -132,5 +132,9 @@ pub(super) fn copy_memory(leader: &TaskRef, snapshot: &Snapshot) -> Result<Optio
     // The wait has added the child to the usage of the program's own children.
     leader.set_counts(counts);
     forking::remove(tid.into());
-    Ok(place.get())
+    let memory = place.get();
+    if let (None, Err(e)) = (&memory, waited) {
+        pr_info!("process {tid}: no fork for its checkpoint: {e:?}\n");
+    }
+    Ok(memory)
 }
