@@ -79,7 +79,7 @@ for name in ('python', 'c'):
         # The last word is no number or no text, the reply would go to another user, and white space does not end a word.
         odd = [(to + b'.x', own), (to + b'.\xff', own), (to + b'.\xc2\xb2', own), (to + b'.5', b'port.BOB.spy.0')]
         odd += [(to + b'.5\x0b%d' % number, own) for number in range(9)]
-        odd += [(to + b'.5\r%d' % number, b'') for number in range(9)]
+        odd += [(to + b'.5\x0c%d' % number, b'') for number in range(9)]
         for subject, reply in odd:
             link._write(b'PUB ' + subject + b' ' + reply + b' 3\r\nodd\r\n')
         question.send(f'work.0.{server}.BOB.7', b'good', later())
