@@ -23,7 +23,15 @@ KEEP=/etc/apt/apt.conf.d/01autoremove-unum
 SECURE_BOOT=/sys/firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c
 
 # A key that was made for prebuilt modules is enrolled already. Otherwise DKMS takes its own, and makes it if there is none.
-if [[ -r /root/mok.key && -r /root/mok.der ]]; then export mok_signing_key=/root/mok.key mok_certificate=/root/mok.der; fi
+# Nobody is there to type a passphrase.
+if [ -r /root/mok.der ] && openssl pkey -noout -passin pass: -in /root/mok.key 2>/dev/null; then
+    export mok_signing_key=/root/mok.key mok_certificate=/root/mok.der
+fi
+
+# DKMS sets prebuilt modules aside, and would put them back over newer ones.
+for note in /var/lib/dkms/unum/original_module/*/*/*.origin; do
+    if [ -e "$(head -n 1 "$note")" ]; then rm -f "${note%.origin}" "$note"; fi
+done
 
 say() { printf 'unum: %s\n' "$@"; }
 
@@ -72,17 +80,20 @@ keep_kernels() {
 
 # compile RELEASE
 compile() {
-    local release=$1 said log=/var/lib/dkms/unum/$VERSION/build/make.log
+    local release=$1 said work=/var/lib/dkms/unum/$VERSION/build
     say "building the modules for Linux $release, which takes some minutes"
-    rm -f "$log"
+    rm -rf "$work"
     if said=$({
         nice dkms build "unum/$VERSION" -k "$release" && delete_modules "$release" && dkms install --force "unum/$VERSION" -k "$release"
     } 2>&1); then
         rm -f "$FAILED/$release.log"
         return
     fi
+    said+=$'\n'$(cat "$work/make.log" 2>/dev/null)
+    # The build may have filled the disk, which dpkg needs next.
+    rm -rf "$work"
     mkdir -p $FAILED
-    { echo "$said" && cat "$log" 2>/dev/null; } >"$FAILED/$release.log"
+    echo "$said" >"$FAILED/$release.log"
     say "THE MODULES FOR LINUX $release COULD NOT BE BUILT: see $FAILED/$release.log." \
         "Run \`ssictl status\` before a reboot. \`dpkg-reconfigure unum-dkms\` tries again."
     return 1
@@ -95,18 +106,24 @@ load() {
     if said=$(modprobe ssi 2>&1); then
         # That resumes the parked programs.
         deb-systemd-invoke try-restart ssid.service 2>/dev/null
-    elif [ "$(od -An -t u1 -j 4 -N 1 $SECURE_BOOT 2>/dev/null | tr -d ' ')" = 1 ]; then
-        say "$said" "This machine uses Secure Boot, and has not enrolled the key that signs its modules. Run:" \
-            "  mokutil --import $(certificate)" \
-            "Then reboot, choose \"Enroll MOK\" at the console, and type the password that you gave to mokutil." \
-            "That one reboot still ends all programs."
+    elif has_secure_boot; then
+        say "$said" "This machine uses Secure Boot, and has not enrolled the key that signs its modules. Run:"
+        explain_enrollment
+        say "That one reboot still ends all programs."
     else
         say "the module is built, but cannot be loaded: $said"
     fi
 }
 
-# Prints the file of the certificate, as DKMS chooses it.
-certificate() { dkms generate_mok | sed -n 's/^Public certificate (MOK): //p'; }
+has_secure_boot() { [ "$(od -An -t u1 -j 4 -N 1 $SECURE_BOOT 2>/dev/null | tr -d ' ')" = 1 ]; }
+
+explain_enrollment() {
+    say "  mokutil --import $(dkms generate_mok | sed -n 's/^Public certificate (MOK): //p')" \
+        "Then reboot, choose \"Enroll MOK\" at the console, and type the password that you gave to mokutil."
+}
+
+# is_installed RELEASE - DKMS has installed the modules, and their files are still the same.
+is_installed() { dkms status "unum/$VERSION" -k "$1" | grep ': installed' | grep -qv Differences; }
 
 # build RELEASE
 build() {
@@ -124,7 +141,11 @@ build() {
         say "Linux $release gets no modules without its headers. Install these, and those of later kernels. On Debian:" \
             "  apt install linux-headers-$release linux-headers-${release#*-}" \
             "If the archive has them no more, only a newer kernel gets the modules, and the reboot into it ends all programs."
-    elif [[ $(dkms status "unum/$VERSION" -k "$release") = *': installed'* ]] || compile "$release"; then
+        if [[ $release = "$RUNNING" && ! -d /sys/module/ssi ]] && has_secure_boot; then
+            say "This machine uses Secure Boot. Unless it has enrolled the key that signs its modules, run this before that reboot:"
+            explain_enrollment
+        fi
+    elif is_installed "$release" || compile "$release"; then
         if [ "$release" = "$RUNNING" ]; then load; fi
     fi
 }
