@@ -49,7 +49,7 @@ pub fn create_ipc(
     let (mut turn, mut unfinished) = (None, None);
     // A copy that is whole stays in any case, because the processes of another image may have found it.
     let begin = |o: &IpcObject, id: IpcId| {
-        unfinished = None;
+        finish(&mut unfinished)?;
         if o.continues != IS_COPY {
             return create(o, id, root, names, &puppet_of).map(|()| true);
         }
@@ -59,14 +59,22 @@ pub fn create_ipc(
             turn = Some(copying::lock(creator.uid().into(), holder, TURN_MS)?);
         }
         let is_new = create_copy(o, id, root, &creator)?;
-        unfinished = is_new.then(|| Object::from(id));
+        unfinished = is_new.then_some(id);
         Ok(is_new)
     };
     let filled = fill_all(images, root, begin, &puppet_of);
-    if let (Err(_), Some(copy)) = (&filled, unfinished) {
-        let _ = root.puppet.call(copy.removal());
+    let filled = filled.and_then(|()| finish(&mut unfinished));
+    if let Some(copy) = unfinished {
+        let _ = root.puppet.call(Object::from(copy).removal());
     }
     filled
+}
+
+/// Lets other arrivals take a copy, which is whole by now.
+fn finish(copy: &mut Option<IpcId>) -> Result {
+    copy.map_or(Ok(()), |(kind, id)| ipc::askers::note_older(kind, id))?;
+    *copy = None;
+    Ok(())
 }
 
 /// Gives each object its contents, if `begin` says that it has created that.
@@ -144,7 +152,6 @@ fn create(
         created => created?,
     }
     names.add_object(object, false, root)?;
-    ipc::askers::note_older(id.0, o.id)?;
     // Any program of a convoy may know the ID, so none may move on without the others.
     for &pid in root.expected.companions.iter() {
         note_asker(&*puppet_of(pid).ok_or(EBADMSG)?, o.kind, o.id)?;
@@ -163,9 +170,14 @@ fn create_copy(o: &IpcObject, id: IpcId, root: &Root, creator: &TaskRef) -> Resu
     let rival = ipc::Users::new([creator].into_iter())?
         .uses(kind)
         .find(|one| one.id == o.id || o.key != 0 && one.key == o.key);
+    // All private objects have the key 0, and each boot gives out the same IDs.
+    let is_same = |one: &ipc::Use| {
+        let is_older = ipc::askers::noted_since(kind, o.id).is_some();
+        is_older && one.key == o.key && (o.key != 0 || one.changed == o.changed)
+    };
     let created = match rival {
         Some(one) if one.id != o.id || one.is_of_user == 0 => Err(EEXIST),
-        Some(one) if one.key == o.key && ipc::askers::is_older(kind, o.id) => return Ok(false),
+        Some(one) if is_same(&one) => return Ok(false),
         Some(_) => {
             blame(root, object);
             return Err(EEXIST);
@@ -181,7 +193,7 @@ fn create_copy(o: &IpcObject, id: IpcId, root: &Root, creator: &TaskRef) -> Resu
     }
     created?;
     ipc::askers::forget(o.kind, o.id);
-    ipc::askers::note_older(kind, o.id).map(|()| true)
+    Ok(true)
 }
 
 /// Has the puppet's process count as a user of an object.

@@ -5,8 +5,8 @@
 //! The module notes who asks for the ID of one. The kernel knows who has used it last, who waits for it, and whose end changes it. An
 //! object moves if all of these that live are among the processes, and if these may have created it.
 //!
-//! Nobody has noted who asked before the module was loaded. So processes that are as old get a copy of their user's objects of that
-//! time which have no known user.
+//! Nobody has noted who asked before the module was loaded. So if processes that are as old are stored, they get a copy of their
+//! user's objects of that time which have no known user. They do not move, because two nodes would then have such an object.
 
 use super::refusal::{Judged, Refusal};
 use crate::image::ipc::{first_message, first_part, IpcId, IpcKind, IpcObject, MAX_OBJECTS};
@@ -14,7 +14,6 @@ use crate::image::ipc::{CONTINUES, IS_COPY};
 use crate::image::{fixed, reg, ThreadState};
 use crate::link::Target;
 use crate::proto::uapi::Reason;
-use crate::proto::wire::since;
 use crate::sys::ipc::Users;
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -61,7 +60,7 @@ impl OwnIpc {
     /// stopped; `None` if they run.
     ///
     /// # Errors
-    /// [`Reason::SysvIpc`] when they use one that cannot move; [`Reason::TooLarge`]; [`Reason::OlderModule`].
+    /// [`Reason::SysvIpc`] when they use one that cannot move; [`Reason::TooLarge`].
     pub fn of(
         processes: &[(u32, &TaskRef)],
         awaited: Option<&[IpcId]>,
@@ -77,9 +76,11 @@ impl OwnIpc {
                 if is_copy && !found.may_be_known(kind) {
                     continue;
                 }
-                if is_copy && !target.has(since::IPC_COPIES) {
-                    let what = b"a program that may know unused System V objects: see ipcs";
-                    return Err(Refusal::named(Reason::OlderModule, 0, what));
+                if is_copy && target.stored.is_none() {
+                    return Err(refusal(
+                        id,
+                        ", which it may know from before Unum: see ipcs",
+                    ));
                 }
                 // Those that stand still have left their waits, and have no new children.
                 let others_need =

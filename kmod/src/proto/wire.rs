@@ -68,7 +68,7 @@ pub mod since {
     pub const DETACHED_PIDFDS: u16 = 8;
     /// A call on a socket names its caller if that uses the deputy of an ancestor.
     pub const SOCKET_CALLERS: u16 = 8;
-    /// Images have copies of the System V objects that processes may have asked for before the module was loaded.
+    /// Stored images have copies of the System V objects that processes may have asked for before the module was loaded.
     pub const IPC_COPIES: u16 = 9;
 }
 

@@ -17,6 +17,10 @@ start_older() {
         (cd / && python3 "$LOGS/older.py" $ids) </dev/null &>>"$LOGS/${ids%% *}.log"
         talks "${ids%% *}"
     done
+    # These two have PIDs of n1, and one of them does not see the objects of its user.
+    echo 140000 >/proc/sys/kernel/ns_last_pid
+    start plain 'exec sleep 5006'
+    start sandbox 'exec unshare -Uc --ipc sleep 5007'
 }
 
 # All go on, with the IDs that they began with.
@@ -33,6 +37,7 @@ older_run() {
 older_go_on() {
     soon none_is_parked
     older_run
+    kill -0 "$(pid sandbox)"
 }
 
 # A program that is stored leaves the System V objects to the others, who may know them too.
@@ -75,6 +80,7 @@ names_lowest() {
 
 older_stay() {
     for ids in "${OLDER[@]}"; do refused too-old ssictl migrate "${ids%% *}" --to n2 -o json; done
+    refused 'may know from before' ssictl migrate "$(pid plain)" --to n2
 }
 
 # Whether the processes and threads of n1 can be listed here.

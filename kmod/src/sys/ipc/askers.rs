@@ -9,10 +9,11 @@ use crate::proto::share::{group_of, GROUPS};
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{Entry, Probe};
 use crate::sys::probe::syscall;
+use crate::sys::sync::alarm;
 use crate::sys::sync::table::table;
 use crate::sys::task::TaskRef;
 use crate::sys::{c, task};
-use core::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use kernel::sync::Arc;
 
 /// The most notes of one group of users. Beyond it, a process counts as a user of an object only when it has used that.
@@ -20,15 +21,14 @@ const MAX_NOTES: u32 = 16384;
 static COUNTS: [AtomicU32; GROUPS] = [const { AtomicU32::new(0) }; GROUPS];
 /// The second in which the notes of all processes that have ended were last dropped.
 static SWEPT_AT: AtomicU64 = AtomicU64::new(0);
-static NOTED_SINCE: AtomicI64 = AtomicI64::new(0);
 
 table! {
     /// By [`key`]. The lock is taken under that of an object.
     notes: Note
 }
 table! {
-    /// The objects that are older than the module, or come from an image. By [`key`] without a process.
-    older: ()
+    /// See [`noted_since`]. By [`key`] without a process.
+    older: i64
 }
 
 fn key(kind: u32, id: u32, pid: u32) -> u64 {
@@ -137,22 +137,19 @@ pub fn forget(kind: u32, id: u32) {
     after(key(kind, id, 0)).for_each(|(key, _)| drop(notes::remove(key)));
 }
 
-/// Whether processes may have got the ID of an object when the module did not note that.
-pub fn is_older(kind: IpcKind, id: u32) -> bool {
-    older::peek(key(kind as u32, id, 0), |&()| ()).is_some()
+/// For an object that is older than the module, and for a copy of one: since when it is known who asks for its ID, in ns of
+/// `CLOCK_BOOTTIME`.
+pub fn noted_since(kind: IpcKind, id: u32) -> Option<i64> {
+    older::peek(key(kind as u32, id, 0), |&ns| ns)
 }
 
-/// Makes [`is_older`] true of an object.
+/// Notes that any process that has started by now may know the ID of an object.
 ///
 /// # Errors
 /// `ENOMEM`.
 pub fn note_older(kind: IpcKind, id: u32) -> Result {
-    older::replace(key(kind as u32, id, 0), Arc::new((), GFP_KERNEL)?)
-}
-
-/// From when on there are notes, s since 1970, rounded up.
-pub fn noted_since() -> i64 {
-    NOTED_SINCE.load(Relaxed)
+    let now = Arc::new(alarm::now_ns() as i64, GFP_KERNEL)?;
+    older::replace(key(kind as u32, id, 0), now)
 }
 
 /// The next process after `pid` that has got the ID of an object, or 0. Does not sleep.
@@ -176,9 +173,6 @@ impl IdWatch {
         older::init();
         // SAFETY: The handlers are for these functions.
         let probe = unsafe { Probe::new(&[(c"ipc_rmid", removes), (c"ipcget", asks)], None)? };
-        // SAFETY: No preconditions.
-        let now = unsafe { c::ktime_get_real_seconds() };
-        NOTED_SINCE.store(now.saturating_add(1), Relaxed);
         let (this, caller) = (Self(Some(probe)), TaskRef::find(task::tid()).ok_or(ESRCH)?);
         let anybody = Users::new([&caller].into_iter())?;
         for kind in IpcKind::ALL {

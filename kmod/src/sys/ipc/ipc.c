@@ -174,6 +174,21 @@ static void use_of_set(struct sem_array *set, struct ssi_ipc_use *use, struct ta
 	}
 }
 
+/* When the oldest of these processes has started, or S64_MAX if the first one sees other objects. The caller holds the RCU read lock. */
+static s64 first_start(struct task_struct *const *tasks, int n)
+{
+	s64 first = S64_MAX;
+	bool sees;
+
+	task_lock(tasks[0]);
+	sees = tasks[0]->nsproxy && tasks[0]->nsproxy->ipc_ns == &init_ipc_ns;
+	task_unlock(tasks[0]);
+	for (int i = 0; sees && i < n; i++)
+		if (pid_alive(tasks[i]))
+			first = min_t(s64, first, tasks[i]->group_leader->start_boottime);
+	return first;
+}
+
 /*
  * Finds the first object of this kind from `index` on, and says what the processes of these tasks have to do with it. The first task
  * is that of their root. Returns the index of the object, or ENOENT.
@@ -209,6 +224,7 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 	use->changed = kind == SSI_IPC_SET ? SET(p)->sem_ctime : QUEUE(p)->q_ctime;
 	spin_unlock(&p->lock);
 	use->is_inherited = use->theirs && leaves_copy(tasks, n);
+	use->first_start_ns = use->is_of_user ? first_start(tasks, n) : S64_MAX;
 	return index;
 }
 

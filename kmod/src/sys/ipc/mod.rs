@@ -35,6 +35,8 @@ pub struct Use {
     pub changed: i64,
     /// When the first of them has started.
     pub started: i64,
+    /// When the oldest of them has started, in ns of `CLOCK_BOOTTIME`. The maximum if they cannot have got its ID as its owners.
+    pub first_start_ns: i64,
 }
 
 impl Use {
@@ -45,8 +47,9 @@ impl Use {
 
     /// Whether no process is known to use it, but they may have got its ID before the module began to note that.
     pub fn may_be_known(&self, kind: IpcKind) -> bool {
-        let is_older = self.started <= askers::noted_since() && askers::is_older(kind, self.id);
-        self.is_of_user != 0 && is_older && self.theirs | self.others | self.waits == 0
+        let is_older =
+            askers::noted_since(kind, self.id).is_some_and(|ns| self.first_start_ns <= ns);
+        is_older && self.theirs | self.others | self.waits == 0
     }
 }
 
