@@ -11,8 +11,8 @@ CARGO := vm/rust cargo
 BUILD := build$(if $(BENCH),/bench)
 # A profile of Cargo.toml.
 PROFILE := release
-USER := ssid ssictl ssi-session ssi-volume $(if $(BENCH),,agent switch)
-HELPERS := ssi-access ssi-files ssi-pods ssi-selftest
+USER := ssid ssictl ssi-session ssi-selftest ssi-volume $(if $(BENCH),,agent switch)
+HELPERS := ssi-access ssi-files ssi-pods
 
 .DEFAULT_GOAL := help
 
@@ -33,11 +33,11 @@ user: ebpf programs ## build the user-space programs, statically linked
 # If the eBPF programs are being built at this time, it waits for them.
 programs:
 	@echo "unum: building the user-space programs" >&2
-	@vm/programs $(BUILD) $(PROFILE) '$(USER)' --package ssid --package ssictl --package unum-volume --package unum-vm \
-		$(if $(BENCH),--features ssid/bench)
+	@vm/programs $(BUILD) $(PROFILE) '$(USER)' --package ssid --package ssictl --package ssi-selftest --package unum-volume \
+		--package unum-vm $(if $(BENCH),--features ssid/bench)
 
 # The demos do without them. A run of cargo for all would build the other programs again, with other features of their libraries.
-helpers: ## build the programs for manifests, for /ssi, for capabilities, and for the self-test
+helpers: ## build the programs for manifests, for /ssi, and for capabilities
 	@vm/programs $(BUILD) $(PROFILE) '$(HELPERS)' $(addprefix --package ,$(HELPERS))
 	@vm/dependencies save
 

@@ -38,10 +38,13 @@ MODULES = {"ssi_proc.ko": "/opt/unum/ssi_proc.ko", "ssi.ko": "/opt/unum/ssi.ko"}
 SESSION = "/usr/libexec/ssi-session"
 """Makes cluster sessions, for which it must be setuid root."""
 
-PROGRAMS = {**MODULES, "ssid": "/usr/sbin/ssid", "ssictl": "/usr/bin/ssictl", "ssi-session": SESSION}
+SELFTEST = "/usr/libexec/ssi-selftest"
+"""No parked program resumes on a kernel before this has passed."""
+
+PROGRAMS = {**MODULES, "ssid": "/usr/sbin/ssid", "ssictl": "/usr/bin/ssictl", "ssi-session": SESSION, "ssi-selftest": SELFTEST}
 """The files that a node needs, and their paths there. The first releases had fewer."""
 
-HELPERS = {name: f"/usr/libexec/{name}" for name in ("ssi-access", "ssi-files", "ssi-selftest")}
+HELPERS = {name: f"/usr/libexec/{name}" for name in ("ssi-access", "ssi-files")}
 """A node gets these if they are built. The demos do without them."""
 
 PROGRAMS_BYTES = 128 << 20
