@@ -59,6 +59,16 @@ pub fn lock_used_pages() -> io::Result<()> {
     check(unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_ONFAULT) }.into()).map(drop)
 }
 
+/// Lets no heap keep more than 8 MiB at its end. By itself, glibc keeps twice the largest block that was ever freed, and
+/// [`release_free_memory`] does not reach the ends of the threads' heaps.
+pub fn limit_free_memory() {
+    // SAFETY: They take no pointer, and lock the heap.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 4 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
+    }
+}
+
 /// Returns the free pages of the heap to the kernel.
 pub fn release_free_memory() {
     // SAFETY: It takes no pointer, and locks the heap.

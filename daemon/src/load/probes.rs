@@ -94,6 +94,7 @@ pub fn get() -> Option<&'static Probes> {
 /// # Errors
 /// When the programs cannot be loaded. Measurements without eBPF continue.
 pub fn start() -> Result<(), Error> {
+    crate::sys::limit_free_memory();
     let probes = Probes::load();
     crate::sys::release_free_memory();
     drop(PROBES.set(probes?));
