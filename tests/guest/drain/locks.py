@@ -116,6 +116,9 @@ def with_partner(take):
 def count(take, turns, k):
     """Adds a line under a lock again and again, and notes if another process does so meanwhile."""
     fd = create("counted")
+    # The NFS server of Linux 6.12 tells no waiter that a lock is free, so a client asks twice a minute, or after a signal.
+    signal.signal(signal.SIGALRM, lambda *_: None)
+    signal.setitimer(signal.ITIMER_REAL, 2, 2)
     while True:
         take(fd, fcntl.LOCK_EX)
         lines = os.pread(fd, 1 << 20, 0)

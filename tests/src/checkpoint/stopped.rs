@@ -29,6 +29,22 @@ const OF_TEMPORARY: Differences = &[
         "log-deleted had vanished",
     ),
 ];
+/// The store has no copy of an input on a file server. So `resume` refuses, until the user has restored those that are gone.
+const OF_SERVERS: Differences = &[
+    (
+        "input-deleted has b'0123456789\\n'",
+        "input-deleted is missing",
+    ),
+    (
+        "input-replaced has b'0123456789\\n'",
+        "input-replaced has changed",
+    ),
+    (
+        "input-replaced has b'other contents\\n'",
+        "input-replaced has changed",
+    ),
+    OF_DISKS[0],
+];
 /// A disk image, and its mount point. It waits in `/home` during a boot.
 const IMAGE: &str = "/var/disk";
 const DISK: &str = "/mnt/disk";
@@ -39,7 +55,7 @@ pub(super) fn tests() -> Vec<Test> {
             agree(c, "/var/tmp", OF_TEMPORARY, &|| Ok(()))
         }),
         Test::new("stopped-twins", |c| {
-            agree(c, nfs::HOME, OF_DISKS, &|| Ok(()))
+            agree(c, nfs::HOME, OF_SERVERS, &|| Ok(()))
         })
         .on(Leg::Nfs),
         Test::new("stopped-twins", with_other_device).on(Leg::Single),
@@ -96,7 +112,13 @@ fn agree(
     let pid = sh("mkdir $d; twin start")?;
     sh(&format!("ssictl suspend {pid}"))?;
     meanwhile()?;
-    let said = sh(&format!("twin disturb; ssictl resume {pid} 2>&1"))?;
+    let restore = match top {
+        nfs::HOME => format!(
+            "! ssictl resume {pid} 2>&1; echo 0123456789 | tee $d/input-deleted >$d/input-replaced;"
+        ),
+        _ => String::new(),
+    };
+    let said = sh(&format!("twin disturb; {restore} ssictl resume {pid} 2>&1"))?;
     let stored = sh(finish)?;
 
     let [stopped, stored] = [&stopped, &stored].map(|text| BTreeSet::from_iter(text.lines()));

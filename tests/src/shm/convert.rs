@@ -24,7 +24,7 @@ const RUNS: Duration = Duration::from_secs(180);
 const REFUSED: [(&str, &str); 8] = [
     ("future", "F_SEAL_FUTURE_WRITE"),
     ("locked", "is locked"),
-    ("named", "has a name"),
+    ("named", "which only a drain takes along"),
     ("linkable", "can still get a name"),
     ("sent", "in a socket"),
     ("traced", "could not move itself: traced"),
@@ -115,14 +115,16 @@ impl<'c> Sharers<'c> {
         prove_runs(cluster, pid, self.program, N1, to, Doing::Sleeping)
     }
 
-    /// Checks that a refusal says this, and names a sharer that stays. Nothing may have been converted.
+    /// Checks that a refusal says this, and names a sharer that stays, or the file of one. Nothing may have been converted.
     pub(crate) fn must_stay(&self, answer: &Output, why: &str) -> Result<()> {
         must_refuse(answer, "shared-mapping")?;
         let mut others = self.workers[1..].to_vec();
         others.push(self.parent.pid());
         others.extend(self.bystander);
         let text = answer.text();
-        let is_named = |pid: &u32| text.contains(&format!("process {pid}"));
+        let is_named = |pid: &u32| {
+            text.contains(&format!("process {pid}")) || text.contains(&format!("/sharers-{pid}"))
+        };
         ensure!(
             text.contains(why) && others.iter().any(is_named),
             "not `{why}` with one of {others:?}: {text}"
