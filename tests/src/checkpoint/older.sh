@@ -18,7 +18,7 @@ start_older() {
         talks "${ids%% *}"
     done
     # These two have PIDs of n1, and one of them does not see the objects of its user.
-    echo 140000 >/proc/sys/kernel/ns_last_pid
+    echo 180000 >/proc/sys/kernel/ns_last_pid
     start plain 'exec sleep 5006'
     start sandbox 'exec unshare -Uc --ipc sleep 5007'
 }
