@@ -145,6 +145,7 @@ mod tests {
             ("## A kernel update or a new release", 1),
             // `installed-upgrade`
             ("## Without a reboot", 1),
+            ("## From 0.4.0", 1),
             ("## Back up", 1),
             ("## When a node leaves", 1),
             ("## ssh between nodes", 1),
