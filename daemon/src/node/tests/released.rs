@@ -76,9 +76,11 @@ fn open(release: &str, port: u16) -> [Value; 2] {
     assert!(values["values"].as_array().unwrap().len() > 60);
     assert_eq!(values["values"], expected["ListValues"]["values"]);
     let names = ["id", "name", "addr", "cordoned"];
+    wait_for("the fourth one, which was just leaving, has left", || {
+        fields(&ask("Nodes", json!({}))["nodes"], &names).len() == 3
+    });
     let nodes = ask("Nodes", json!({}));
     let mut before = fields(&expected["Nodes"]["nodes"], &names);
-    // A fourth one was just leaving.
     before.truncate(3);
     assert_eq!(fields(&nodes["nodes"], &names), before);
     let names = ["joined_ms", "epoch", "generation"];
