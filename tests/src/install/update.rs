@@ -191,6 +191,10 @@ fn replace(cluster: &Cluster, on: Node, version: Version) -> Result<()> {
 fn begin_with(cluster: &Cluster, new: &[Node]) -> Result<()> {
     share(cluster, Version::Old)?;
     share(cluster, Version::New)?;
+    // A keeper holds the module until its node has heard that a job of the last test has ended.
+    cluster.on_all(&cluster.nodes(), |on| {
+        cluster.sh(on, "while pgrep -x ssi-keeper; do sleep 1; done")
+    })?;
     for on in cluster.nodes() {
         let version = if new.contains(&on) {
             Version::New
