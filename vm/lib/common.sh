@@ -47,6 +47,10 @@ host_packages() {
     ) 9>"$UNUM_CACHE/apt.lock" >&2 || die "apt-get failed: look at its lines above, then run the same command again"
 }
 
+# mmdebstrap passes a new descriptor to sh, which knows only those up to 9. So it inherits none of make's, and no lock.
+with_free_descriptors() { command "$@" 3<&- 4<&- 5<&- 6<&- 7<&- 8<&- 9<&-; }
+mmdebstrap() { with_free_descriptors mmdebstrap "$@"; }
+
 # mirror - prints the Debian mirror that this machine uses. A DVD or a file that lists mirrors is of no use in a chroot.
 mirror() {
     local site
