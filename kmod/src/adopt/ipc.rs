@@ -162,7 +162,7 @@ fn create(
 /// Creates an empty copy, unless its ID or key is taken. Most copies are leftovers, which must not hold a program up.
 ///
 /// # Errors
-/// `EEXIST` when the user has made another object with its ID, which the processes could take for theirs.
+/// `EEXIST` when the user has another object with its ID, or an outdated copy, which the processes could take for theirs.
 #[inline(never)]
 fn create_copy(o: &IpcObject, id: IpcId, root: &Root, creator: &TaskRef) -> Result<bool> {
     let (object, kind) = (Object::from(id), id.0);
@@ -170,14 +170,16 @@ fn create_copy(o: &IpcObject, id: IpcId, root: &Root, creator: &TaskRef) -> Resu
     let rival = ipc::Users::new([creator].into_iter())?
         .uses(kind)
         .find(|one| one.id == o.id || o.key != 0 && one.key == o.key);
-    // All private objects have the key 0, and each boot gives out the same IDs.
+    // All private objects have the key 0, and each boot gives out the same IDs. The copy of an earlier image may be out of date.
     let is_same = |one: &ipc::Use| {
         let is_older = ipc::askers::noted_since(kind, o.id).is_some();
-        is_older && one.key == o.key && (o.key != 0 || one.changed == o.changed)
+        let is_current = one.changed >= o.changed && o.used.iter().all(|at| *at <= one.used);
+        one.key == o.key && is_current && (one.changed == o.changed || o.key != 0 && is_older)
     };
     let created = match rival {
         Some(one) if one.id != o.id || one.is_of_user == 0 => Err(EEXIST),
-        Some(one) if is_same(&one) => return Ok(false),
+        // Their next image must have a copy, too, though it no longer shows that one of them was forked by an older process.
+        Some(one) if is_same(&one) => return ipc::askers::note_older(kind, o.id).map(|()| false),
         Some(_) => {
             blame(root, object);
             return Err(EEXIST);

@@ -13,6 +13,7 @@ use crate::image::ipc::{first_message, first_part, IpcId, IpcKind, IpcObject, MA
 use crate::image::ipc::{CONTINUES, IS_COPY};
 use crate::image::{fixed, reg, ThreadState};
 use crate::link::Target;
+use crate::process::homes::is_at_home;
 use crate::proto::uapi::Reason;
 use crate::sys::ipc::Users;
 use crate::sys::nr;
@@ -67,13 +68,15 @@ impl OwnIpc {
         target: &Target,
     ) -> Judged<Self> {
         let users = Users::new(processes.iter().map(|p| p.1))?;
+        // Guests were not here before the module, however old they are.
+        let are_guests = !processes.iter().any(|p| is_at_home(p.0));
         let mut own = Self::default();
         let mut meter = Meter::default();
         for kind in IpcKind::ALL {
             for found in users.uses(kind) {
                 let id = (kind, found.id);
                 let is_copy = found.theirs == 0 && !awaited.is_some_and(|all| all.contains(&id));
-                if is_copy && !found.may_be_known(kind) {
+                if is_copy && (are_guests || !found.may_be_known(kind)) {
                     continue;
                 }
                 if is_copy && target.stored.is_none() {

@@ -79,6 +79,11 @@ pub fn home_of(pid: u32) -> Option<NodeId> {
     }
 }
 
+/// Whether a process that runs here is no guest of another node.
+pub fn is_at_home(pid: u32) -> bool {
+    processes::get(pid.into()).is_none_or(|p| link::me() == Some(p.home))
+}
+
 /// This node gets a link to `peer`.
 pub fn note_peer(peer: NodeId) {
     if peer == NodeId::ALONE {

@@ -38,8 +38,21 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     start(cluster)?;
     sh(cluster, N1, "names_lowest; ssictl drain --park")?;
     boot(cluster, N1)?;
-    let again = "older_go_on; one_pauses; place_is_taken; ssictl drain --park; ssictl resume --parked; older_go_on; end_older";
+    let again = "older_go_on; one_pauses; orphan_keeps_leftover; copy_is_outdated; place_is_taken; ssictl drain --park; ssictl resume --parked; older_go_on; end_older";
     sh(cluster, N1, again)
+}
+
+/// A guest comes home from a node where its user has a leftover, though it is older than the module of that node.
+fn guest_returns(cluster: &Cluster) -> Result<()> {
+    whole(cluster, N1, &["n1", "n2"])?;
+    sh(cluster, N1, "start guest 'exec sleep 5009'")?;
+    cluster.stop_daemon(N2)?;
+    cluster.unload(N2)?;
+    sh(cluster, N2, "leftover user 77; insmod /opt/unum/ssi.ko")?;
+    cluster.start_daemon(N2)?;
+    cluster.wait_linked(&cluster.nodes())?;
+    sh(cluster, N1, "visits_n2")?;
+    sh(cluster, N2, "ipcrm -s 77")
 }
 
 /// The server founds a cluster. One of its programs has a PID of the second node.
@@ -47,6 +60,7 @@ fn join(cluster: &Cluster) -> Result<()> {
     start(cluster)?;
     let text = ok(cluster.ssictl(N1, &["cluster", "init"])?)?;
     ok(cluster.ssictl(N2, &join_line(&text)?)?)?;
+    guest_returns(cluster)?;
     for _ in 0..2 {
         whole(cluster, N1, &["n1", "n2"])?;
         sh(

@@ -65,6 +65,38 @@ place_is_taken() {
     older_run
 }
 
+# A daemon that has lost its parent may have inherited the ID of a leftover. It has a copy in each of its images.
+orphan_keeps_leftover() {
+    local orphan
+    orphan=$(cd / && user python3 -c 'import os, time
+if child := os.fork():
+    print(child)
+else:
+    os.setsid()
+    os.closerange(0, 3)
+    time.sleep(5008)')
+    ssictl suspend "$orphan"
+    ssictl resume "$orphan"
+    ssictl suspend "$orphan"
+    ipcrm -s 77
+    ssictl resume "$orphan"
+    ipcs -s -i 77 | grep 'semid=77'
+    kill "$orphan"
+}
+
+# The copy in an earlier image does not pass for the semaphores that were raised after it.
+copy_is_outdated() {
+    ssictl suspend 50000
+    user python3 -c 'import ctypes; assert ctypes.CDLL(None).semop(77, (ctypes.c_short * 3)(0, 5, 0), 1) == 0'
+    ssictl suspend 131500
+    ipcrm -s 77
+    ssictl resume 50000
+    refused 'semaphores with the key or the ID of 77' ssictl resume 131500
+    ipcrm -s 77
+    ssictl resume 131500
+    ipcs -s -i 77 | grep -E '^0 +5 '
+}
+
 end_older() {
     end_all
     ipcrm --all=sem --all=msg
@@ -81,6 +113,12 @@ names_lowest() {
 older_stay() {
     for ids in "${OLDER[@]}"; do refused too-old ssictl migrate "${ids%% *}" --to n2 -o json; done
     refused 'may know from before' ssictl migrate "$(pid plain)" --to n2
+}
+
+visits_n2() {
+    ssictl migrate "$(pid guest)" --to n2
+    ssictl migrate "$(pid guest)" --to n1
+    kill "$(pid guest)"
 }
 
 # Whether the processes and threads of n1 can be listed here.

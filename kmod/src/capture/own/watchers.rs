@@ -4,8 +4,7 @@
 
 use super::{Found, Judged, OwnFiles, Refusal, Together};
 use crate::files::own::watched_by;
-use crate::link;
-use crate::process::processes;
+use crate::process::homes::is_at_home;
 use crate::proto::uapi::Reason;
 use crate::segments::convert::Segments;
 use crate::sys::fs::inotify::Inotify;
@@ -18,10 +17,6 @@ pub(super) struct Watched {
     device: (u32, u32),
     /// A descriptor of the inotify file, for messages.
     fd: u32,
-}
-
-fn is_at_home(pid: u32) -> bool {
-    processes::get(pid.into()).is_none_or(|p| link::me() == Some(p.home))
 }
 
 impl Together<'_> {

@@ -161,6 +161,7 @@ static void use_of_set(struct sem_array *set, struct ssi_ipc_use *use, struct ta
 		/* An operation on one semaphore takes only this lock. */
 		spin_lock(&s->lock);
 		use->waits |= !list_empty(&s->pending_alter) || !list_empty(&s->pending_const);
+		use->used = max(use->used, s->sem_otime);
 		if (s->sempid != last)
 			count_user(use, s->sempid, tasks, n);
 		last = s->sempid;
@@ -174,7 +175,20 @@ static void use_of_set(struct sem_array *set, struct ssi_ipc_use *use, struct ta
 	}
 }
 
-/* When the oldest of these processes has started, or S64_MAX if the first one sees other objects. The caller holds the RCU read lock. */
+/* When the process has started whose memory this one has inherited by fork, or itself; 0 if that one is gone. */
+static s64 start_of_program(struct task_struct *t)
+{
+	while ((t->flags & PF_FORKNOEXEC) && t->tgid > 1) {
+		struct task_struct *parent = rcu_dereference(t->real_parent)->group_leader;
+
+		if (parent->self_exec_id != t->self_exec_id)
+			return 0;
+		t = parent;
+	}
+	return t->start_boottime;
+}
+
+/* When the oldest of these programs has started, or S64_MAX if the first one sees other objects. The caller holds the RCU read lock. */
 static s64 first_start(struct task_struct *const *tasks, int n)
 {
 	s64 first = S64_MAX;
@@ -185,7 +199,7 @@ static s64 first_start(struct task_struct *const *tasks, int n)
 	task_unlock(tasks[0]);
 	for (int i = 0; sees && i < n; i++)
 		if (pid_alive(tasks[i]))
-			first = min_t(s64, first, tasks[i]->group_leader->start_boottime);
+			first = min_t(s64, first, start_of_program(tasks[i]->group_leader));
 	return first;
 }
 
@@ -215,6 +229,7 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 		use_of_set(SET(p), use, tasks, n);
 	} else {
 		use->waits = !list_empty(&QUEUE(p)->q_receivers) || !list_empty(&QUEUE(p)->q_senders);
+		use->used = max(QUEUE(p)->q_stime, QUEUE(p)->q_rtime);
 		count_user(use, QUEUE(p)->q_lspid, tasks, n);
 		count_user(use, QUEUE(p)->q_lrpid, tasks, n);
 	}

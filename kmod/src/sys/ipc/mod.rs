@@ -33,9 +33,11 @@ pub struct Use {
     pub is_inherited: u32,
     /// When it was created or set last, s since 1970.
     pub changed: i64,
+    /// When an operation or a message has changed it last.
+    pub used: i64,
     /// When the first of them has started.
     pub started: i64,
-    /// When the oldest of them has started, in ns of `CLOCK_BOOTTIME`. The maximum if they cannot have got its ID as its owners.
+    /// When the oldest of their programs may have started, in ns of `CLOCK_BOOTTIME`. The maximum if they cannot have got its ID as its owners.
     pub first_start_ns: i64,
 }
 
