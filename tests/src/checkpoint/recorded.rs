@@ -23,23 +23,34 @@ const STEPS: &str = concat!(
 );
 /// The archive of a store, with the exported file and the answers of its programs.
 const STORE: &str = "/home/store.tar";
+/// The ID of the semaphores of which an image has a copy, because they and its program are older than the module.
+const SEMAPHORES: u32 = 7800;
 
 /// Its PID is far from those of the other tests and images. Its program, its log and its directory exist only in the image.
 fn record(cluster: &Cluster) -> Result<Vec<u8>> {
     let program = cluster.program(Kind::Static, "recorded", &[N1])?;
     let earlier = recordings(&top()?.join("tests/recorded/images"))?.len();
     let last_pid = 250_000 + 100 * earlier;
-    cluster.sh(
-        N1,
-        &format!("echo {last_pid} >/proc/sys/kernel/ns_last_pid"),
-    )?;
+    cluster.stop_daemon(N1)?;
+    cluster.unload(N1)?;
+    let ids = format!(
+        "cd /proc/sys/kernel; echo 4194304 >pid_max; echo {last_pid} >ns_last_pid; echo {SEMAPHORES} >sem_next_id"
+    );
+    cluster.sh(N1, &ids)?;
     let script = format!(
         "mkdir /tmp/recorded; cd /tmp/recorded; cp {program} /var/tmp/recorded
         setsid /var/tmp/recorded </dev/null >log 2>&1 &
         until grep -q READY log; do sleep 0.1; done
-        ssictl suspend $! >&2; rm -r /tmp/recorded /var/tmp/recorded; echo $!"
+        ipcmk -S 1 >&2; echo $!"
     );
     let pid = as_user(cluster, N1, &script)?;
+    cluster.sh(N1, "insmod /opt/unum/ssi.ko")?;
+    cluster.start_daemon(N1)?;
+    cluster.wait_linked(&cluster.nodes())?;
+    let suspend = format!(
+        "ssictl suspend {pid}; rm -r /tmp/recorded /var/tmp/recorded; ipcrm -s {SEMAPHORES}"
+    );
+    as_user(cluster, N1, &suspend)?;
     let pack = format!("cd /var/lib/ssid/images; tar -cz {pid}-*; ssictl checkpoint rm {pid}");
     let output = cluster.exec(N1, &["sh", "-ec", &pack])?;
     ensure!(output.status == 0, "{}", output.errors());
@@ -67,13 +78,17 @@ pub(super) fn resume(cluster: &Cluster) -> Result<()> {
     cluster.start_daemon(N1)?;
     cluster.wait_linked(&cluster.nodes())?;
     cluster.write(N1, "/run/recorded", 0o644, b"")?;
+    let mut with_copy = 0;
     for id in ids {
         // The host may have another processor than the one that has recorded it.
         let script = format!(
             "ssictl resume {id} --force --wait || s=$?; test $s = {PASSED}; grep READY /tmp/recorded/log; rm -r /tmp/recorded"
         );
         as_user(cluster, N1, &script)?;
+        let removal = format!("ipcrm -s {SEMAPHORES}");
+        with_copy += u32::from(as_user(cluster, N1, &removal).is_ok());
     }
+    ensure!(with_copy > 0, "no image has brought its semaphores");
     Ok(())
 }
 
