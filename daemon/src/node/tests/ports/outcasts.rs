@@ -19,7 +19,9 @@ fn a_node_that_is_removed_hears_nothing_more() {
     let _server = squares(&one);
     wait_for("it serves", || servers(&three) == 1);
     let (member, removed) = (connect(&two), connect(&three));
-    assert!(can_call(&member) && can_call(&removed));
+    wait_for("both are connected", || {
+        can_call(&member) && can_call(&removed)
+    });
     let _: serde_json::Value = one
         .call("Remove", json!({ "node": "n3", "force": true }))
         .unwrap();
@@ -35,7 +37,9 @@ fn a_quarantined_node_stays_cut_off() {
     let _server = squares(&one);
     wait_for("it serves", || servers(&three) == 1);
     let (member, quarantined) = (connect(&two), connect(&three));
-    assert!(can_call(&member) && can_call(&quarantined));
+    wait_for("both are connected", || {
+        can_call(&member) && can_call(&quarantined)
+    });
     let runtime = Runtime::new().unwrap();
     for (node, by) in [(&one, 1), (&two, 2)] {
         let accuse = unum_state::Command::Accuse {
@@ -59,7 +63,9 @@ fn a_daemon_cuts_off_who_was_removed_while_it_did_not_run() {
     let _server = squares(&one);
     wait_for("it serves", || servers(&four) == 1);
     let (member, removed) = (connect(&three), connect(&four));
-    assert!(can_call(&member) && can_call(&removed));
+    wait_for("both are connected", || {
+        can_call(&member) && can_call(&removed)
+    });
     wait_for("the first three vote", || {
         let voters = two.membership().status().voters;
         voters.into_iter().eq([1, 2, 3].map(id))
