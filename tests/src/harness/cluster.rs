@@ -43,8 +43,8 @@ pub const N3: Node = Node(3);
 
 /// Longest duration of an ordinary command in a VM.
 pub const COMMAND: Duration = Duration::from_secs(60);
-/// Longest time for building everything the first time, and for booting.
-const UP: Duration = Duration::from_secs(1200);
+/// Longest time for building everything the first time, which may be the modules of three kernels, and for booting.
+const UP: Duration = Duration::from_hours(1);
 /// Directory for test programs in the VMs, on the disk.
 pub const ON_DISK: &str = "/tests";
 /// Directory for test programs, in memory.
