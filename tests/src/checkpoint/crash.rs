@@ -166,7 +166,8 @@ fn power_cuts(cluster: &Cluster) -> Result<()> {
             "touch /run/tests/rest; test -L /run/tests/count || ssictl checkpoint ls | grep 'cannot go back'",
         )?;
         if at_work(cluster, "test -L /run/tests/count").is_err() {
-            // The user checks the files, as advised. ext4 may have stored the new size of a log without its last lines.
+            // The user checks the files, as advised. ext4 stores the new size of a log before the lines that are appended
+            // within its last block.
             let text = r"$(tr -d '\0' <closed.log | wc -c)";
             at_work(cluster, &format!("truncate -s {text} closed.log"))?;
             restart_by_hand(cluster, pid, "", HOW)?;

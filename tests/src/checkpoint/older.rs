@@ -25,13 +25,11 @@ fn sh(cluster: &Cluster, on: Node, steps: &str) -> Result<()> {
 
 /// Starts the programs on n1, and only then the module and the daemon.
 fn start(cluster: &Cluster) -> Result<()> {
-    cluster.stop_daemon(N1)?;
-    cluster.unload(N1)?;
-    sh(cluster, N1, "true")?;
-    cluster.write(N1, &format!("/home/user/reboot/{NAME}"), 0o644, SUBJECT)?;
-    sh(cluster, N1, "start_older; older_run")?;
-    cluster.sh(N1, "insmod /opt/unum/ssi.ko")?;
-    cluster.start_daemon(N1)
+    cluster.without_unum(N1, || {
+        sh(cluster, N1, "true")?;
+        cluster.write(N1, &format!("/home/user/reboot/{NAME}"), 0o644, SUBJECT)?;
+        sh(cluster, N1, "start_older; older_run")
+    })
 }
 
 fn reboot(cluster: &Cluster) -> Result<()> {
@@ -46,10 +44,7 @@ fn reboot(cluster: &Cluster) -> Result<()> {
 fn guest_returns(cluster: &Cluster) -> Result<()> {
     whole(cluster, N1, &["n1", "n2"])?;
     sh(cluster, N1, "start guest 'exec sleep 5009'")?;
-    cluster.stop_daemon(N2)?;
-    cluster.unload(N2)?;
-    sh(cluster, N2, "leftover user 77; insmod /opt/unum/ssi.ko")?;
-    cluster.start_daemon(N2)?;
+    cluster.without_unum(N2, || sh(cluster, N2, "leftover user 77"))?;
     cluster.wait_linked(&cluster.nodes())?;
     sh(cluster, N1, "visits_n2")?;
     sh(cluster, N2, "ipcrm -s 77")

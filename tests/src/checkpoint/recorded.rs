@@ -31,21 +31,19 @@ fn record(cluster: &Cluster) -> Result<Vec<u8>> {
     let program = cluster.program(Kind::Static, "recorded", &[N1])?;
     let earlier = recordings(&top()?.join("tests/recorded/images"))?.len();
     let last_pid = 250_000 + 100 * earlier;
-    cluster.stop_daemon(N1)?;
-    cluster.unload(N1)?;
     let ids = format!(
         "cd /proc/sys/kernel; echo 4194304 >pid_max; echo {last_pid} >ns_last_pid; echo {SEMAPHORES} >sem_next_id"
     );
-    cluster.sh(N1, &ids)?;
     let script = format!(
         "mkdir /tmp/recorded; cd /tmp/recorded; cp {program} /var/tmp/recorded
         setsid /var/tmp/recorded </dev/null >log 2>&1 &
         until grep -q READY log; do sleep 0.1; done
         ipcmk -S 1 >&2; echo $!"
     );
-    let pid = as_user(cluster, N1, &script)?;
-    cluster.sh(N1, "insmod /opt/unum/ssi.ko")?;
-    cluster.start_daemon(N1)?;
+    let pid = cluster.without_unum(N1, || {
+        cluster.sh(N1, &ids)?;
+        as_user(cluster, N1, &script)
+    })?;
     cluster.wait_linked(&cluster.nodes())?;
     let suspend = format!(
         "ssictl suspend {pid}; rm -r /tmp/recorded /var/tmp/recorded; ipcrm -s {SEMAPHORES}"

@@ -54,6 +54,15 @@ impl Cluster {
             .map(drop)
     }
 
+    /// Does something on a node that has neither the daemon nor the module meanwhile.
+    pub fn without_unum<T>(&self, node: Node, act: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.stop_daemon(node)?;
+        self.unload(node)?;
+        let done = act()?;
+        self.sh(node, "insmod /opt/unum/ssi.ko")?;
+        self.start_daemon(node).map(|()| done)
+    }
+
     /// Loads the module again on all nodes, with other parameters.
     pub fn reload(&self, parameters: &str) -> Result<()> {
         self.reload_on(&self.nodes(), parameters)

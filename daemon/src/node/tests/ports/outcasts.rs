@@ -13,15 +13,19 @@ fn can_call(ports: &Ports) -> bool {
     ports.call("squares", b"3", &how).is_ok()
 }
 
+/// A program on this node, as soon as it reaches who serves the squares.
+fn caller(node: &Running) -> Ports {
+    let ports = connect(node);
+    wait_for("it is connected", || can_call(&ports));
+    ports
+}
+
 #[test]
 fn a_node_that_is_removed_hears_nothing_more() {
     let (_machines, [one, two, three]) = talking();
     let _server = squares(&one);
     wait_for("it serves", || servers(&three) == 1);
-    let (member, removed) = (connect(&two), connect(&three));
-    wait_for("both are connected", || {
-        can_call(&member) && can_call(&removed)
-    });
+    let [member, removed] = [&two, &three].map(caller);
     let _: serde_json::Value = one
         .call("Remove", json!({ "node": "n3", "force": true }))
         .unwrap();
@@ -36,10 +40,7 @@ fn a_quarantined_node_stays_cut_off() {
     let (_machines, [one, two, three]) = talking();
     let _server = squares(&one);
     wait_for("it serves", || servers(&three) == 1);
-    let (member, quarantined) = (connect(&two), connect(&three));
-    wait_for("both are connected", || {
-        can_call(&member) && can_call(&quarantined)
-    });
+    let [member, quarantined] = [&two, &three].map(caller);
     let runtime = Runtime::new().unwrap();
     for (node, by) in [(&one, 1), (&two, 2)] {
         let accuse = unum_state::Command::Accuse {
@@ -62,10 +63,7 @@ fn a_daemon_cuts_off_who_was_removed_while_it_did_not_run() {
     let (machines, [one, two, three, four]) = talking();
     let _server = squares(&one);
     wait_for("it serves", || servers(&four) == 1);
-    let (member, removed) = (connect(&three), connect(&four));
-    wait_for("both are connected", || {
-        can_call(&member) && can_call(&removed)
-    });
+    let [member, removed] = [&three, &four].map(caller);
     wait_for("the first three vote", || {
         let voters = two.membership().status().voters;
         voters.into_iter().eq([1, 2, 3].map(id))
