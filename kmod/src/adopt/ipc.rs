@@ -48,7 +48,7 @@ pub fn create_ipc(
 ) -> Result {
     let (mut turn, mut unfinished) = (None, None);
     // A copy that is whole stays in any case, because the processes of another image may have found it.
-    let begin = |o: &IpcObject, id: IpcId| {
+    let begin = |o: &IpcObject, rest: &[u8], id: IpcId| {
         finish(&mut unfinished)?;
         if o.continues != IS_COPY {
             return create(o, id, root, names, &puppet_of).map(|()| true);
@@ -58,7 +58,7 @@ pub fn create_ipc(
             let holder = Arc::new((), GFP_KERNEL)?;
             turn = Some(copying::lock(creator.uid().into(), holder, TURN_MS)?);
         }
-        let is_new = create_copy(o, id, root, &creator)?;
+        let is_new = create_copy(o, rest, id, root, &creator)?;
         unfinished = is_new.then_some(id);
         Ok(is_new)
     };
@@ -81,7 +81,7 @@ fn finish(copy: &mut Option<IpcId>) -> Result {
 fn fill_all(
     images: &[u8],
     root: &Root,
-    mut begin: impl FnMut(&IpcObject, IpcId) -> Result<bool>,
+    mut begin: impl FnMut(&IpcObject, &[u8], IpcId) -> Result<bool>,
     puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>,
 ) -> Result {
     let mut records = Records::new(images);
@@ -100,7 +100,7 @@ fn fill_all(
         if o.continues != CONTINUES {
             room.next().ok_or(EBADMSG)?;
             needed = 0;
-            is_new = begin(&o, (kind, o.id))?;
+            is_new = begin(&o, rest, (kind, o.id))?;
         } else if kind != IpcKind::Queue || last != Some((kind, o.id)) {
             return Err(EBADMSG);
         }
@@ -152,6 +152,7 @@ fn create(
         created => created?,
     }
     names.add_object(object, false, root)?;
+    note_asker(&root.puppet, o.kind, o.id)?;
     // Any program of a convoy may know the ID, so none may move on without the others.
     for &pid in root.expected.companions.iter() {
         note_asker(&*puppet_of(pid).ok_or(EBADMSG)?, o.kind, o.id)?;
@@ -164,22 +165,33 @@ fn create(
 /// # Errors
 /// `EEXIST` when the user has another object with its ID, or an outdated copy, which the processes could take for theirs.
 #[inline(never)]
-fn create_copy(o: &IpcObject, id: IpcId, root: &Root, creator: &TaskRef) -> Result<bool> {
+fn create_copy(
+    o: &IpcObject,
+    contents: &[u8],
+    id: IpcId,
+    root: &Root,
+    creator: &TaskRef,
+) -> Result<bool> {
     let (object, kind) = (Object::from(id), id.0);
     // A semget(2) or msgget(2) would make the creator a user of the rival.
-    let rival = ipc::Users::new([creator].into_iter())?
+    let users = ipc::Users::new([creator].into_iter())?;
+    let rival = users
         .uses(kind)
         .find(|one| one.id == o.id || o.key != 0 && one.key == o.key);
     // All private objects have the key 0, and each boot gives out the same IDs. The copy of an earlier image may be out of date.
-    let is_same = |one: &ipc::Use| {
+    let is_same = |one: &ipc::Use| -> Result<bool> {
         let is_older = ipc::askers::noted_since(kind, o.id).is_some();
-        let is_current = one.changed >= o.changed && o.used.iter().all(|at| *at <= one.used);
-        one.key == o.key && is_current && (one.changed == o.changed || o.key != 0 && is_older)
+        if one.key != o.key || one.changed != o.changed && (o.key == 0 || !is_older) {
+            return Ok(false);
+        }
+        // One that its real user has brought back is the later of two from the same second.
+        let order = o.compare(contents, &users.describe(kind, o.id)?);
+        Ok(order.map_or(!is_older, |order| order.is_le()))
     };
     let created = match rival {
         Some(one) if one.id != o.id || one.is_of_user == 0 => Err(EEXIST),
         // Their next image must have a copy, too, though it no longer shows that one of them was forked by an older process.
-        Some(one) if is_same(&one) => return ipc::askers::note_older(kind, o.id).map(|()| false),
+        Some(one) if is_same(&one)? => return ipc::askers::note_older(kind, o.id).map(|()| false),
         Some(_) => {
             blame(root, object);
             return Err(EEXIST);
@@ -202,7 +214,7 @@ fn create_copy(o: &IpcObject, id: IpcId, root: &Root, creator: &TaskRef) -> Resu
 #[inline(never)]
 fn note_asker(puppet: &Puppet, kind: u32, id: u32) -> Result {
     puppet
-        .ask(move || Ok(ipc::askers::note_caller(kind, id)))
+        .ask(move || Ok(ipc::askers::note_arrival(kind, id)))
         .map(drop)
 }
 

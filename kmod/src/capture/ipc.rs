@@ -15,7 +15,7 @@ use crate::image::{fixed, reg, ThreadState};
 use crate::link::Target;
 use crate::process::homes::is_at_home;
 use crate::proto::uapi::Reason;
-use crate::sys::ipc::Users;
+use crate::sys::ipc::{askers, Users};
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::spare::Meter;
@@ -67,6 +67,7 @@ impl OwnIpc {
         awaited: Option<&[IpcId]>,
         target: &Target,
     ) -> Judged<Self> {
+        askers::pass_on(|_| true)?;
         let users = Users::new(processes.iter().map(|p| p.1))?;
         // Guests were not here before the module, however old they are.
         let are_guests = !processes.iter().any(|p| is_at_home(p.0));

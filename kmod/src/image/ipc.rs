@@ -4,6 +4,7 @@
 
 use super::{fixed, Error, SegmentState, MAX_RECORD_BYTES};
 use crate::formats::{aligned, numbered};
+use core::cmp::Ordering;
 use zerocopy::FromBytes;
 
 /// Maximum number of sets of semaphores and of queues in an image.
@@ -95,6 +96,24 @@ impl IpcObject {
             false => Err(Error::Value),
         }
     }
+
+    /// How the state of this object compares with that in the description `whole`, by their times. `rest` follows this record.
+    /// `None` if they differ, and neither is known to be later: the times are whole seconds.
+    pub fn compare(&self, rest: &[u8], whole: &[u8]) -> Option<Ordering> {
+        let (other, contents) = fixed::<Self>(whole).ok()?;
+        let times = |o: &Self| [o.changed, o.used[0], o.used[1]];
+        let pairs = times(self).into_iter().zip(times(&other));
+        let mut orders = pairs.map(|(a, b)| a.cmp(&b)).filter(|order| order.is_ne());
+        if let Some(order) = orders.next() {
+            return orders.all(|next| next == order).then_some(order);
+        }
+        let is_equal = match (self.semaphores(rest), other.semaphores(contents)) {
+            _ if self.kind == IpcKind::Queue as u32 => contents.starts_with(rest),
+            (Ok([a, _]), Ok([b, _])) => a.iter().zip(b).all(|(a, b)| a.value == b.value),
+            _ => false,
+        };
+        (is_equal && self.count == other.count).then_some(Ordering::Equal)
+    }
 }
 
 /// Splits the first message from those of a queue. Returns its type and data, as msgsnd(2) takes them, and the other messages.
@@ -172,6 +191,37 @@ fn segment(line: &[u8]) -> Option<SegmentState> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn states_of_the_same_second_are_compared_by_their_contents() {
+        use zerocopy::IntoBytes;
+        let head = |kind: IpcKind, count| IpcObject {
+            kind: kind as u32,
+            count,
+            ..IpcObject::default()
+        };
+        let one = |value, pid| Semaphore {
+            index: 0,
+            value,
+            pid,
+        };
+        let set = head(IpcKind::Set, 1);
+        let whole = [set.as_bytes(), one(5, 70).as_bytes()].concat();
+        assert_eq!(
+            set.compare(one(5, 0).as_bytes(), &whole),
+            Some(Ordering::Equal)
+        );
+        assert_eq!(set.compare(one(6, 70).as_bytes(), &whole), None);
+        let at = |used| IpcObject { used, ..set }.compare(one(6, 0).as_bytes(), &whole);
+        assert_eq!(at([1, 0]), Some(Ordering::Greater));
+        assert_eq!(at([-1, 0]), Some(Ordering::Less));
+        assert_eq!(at([1, -1]), None);
+        let queue = head(IpcKind::Queue, 2);
+        let whole = [queue.as_bytes(), b"first, second"].concat();
+        assert_eq!(queue.compare(b"first", &whole), Some(Ordering::Equal));
+        assert_eq!(queue.compare(b"second", &whole), None);
+        assert_eq!(head(IpcKind::Queue, 1).compare(b"first", &whole), None);
+    }
 
     #[test]
     fn messages_have_their_sizes() {

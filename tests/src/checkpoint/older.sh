@@ -84,17 +84,30 @@ else:
     kill "$orphan"
 }
 
-# The copy in an earlier image does not pass for the semaphores that were raised after it.
+# raise_at SECOND - raises the leftover while the clock shows this second.
+raise_at() {
+    python3 -c 'import ctypes, sys, time
+ahead = time.time() - time.monotonic()
+time.clock_settime(time.CLOCK_REALTIME, int(sys.argv[1]) + 0.1)
+assert ctypes.CDLL(None).semop(77, (ctypes.c_short * 3)(0, 1, 0), 1) == 0
+time.clock_settime(time.CLOCK_REALTIME, time.monotonic() + ahead)' "$1"
+}
+
+# The copy in an earlier image does not pass for the semaphores that were raised after it: a second later, or in the same one.
 copy_is_outdated() {
-    ssictl suspend 50000
-    user python3 -c 'import ctypes; assert ctypes.CDLL(None).semop(77, (ctypes.c_short * 3)(0, 5, 0), 1) == 0'
-    ssictl suspend 131500
-    ipcrm -s 77
-    ssictl resume 50000
-    refused 'semaphores with the key or the ID of 77' ssictl resume 131500
-    ipcrm -s 77
-    ssictl resume 131500
-    ipcs -s -i 77 | grep -E '^0 +5 '
+    local second=$EPOCHSECONDS
+    raise_at $((second - 1))
+    for value in 2 3; do
+        ssictl suspend 50000
+        raise_at "$second"
+        ssictl suspend 131500
+        ipcrm -s 77
+        ssictl resume 50000
+        refused 'semaphores with the key or the ID of 77' ssictl resume 131500
+        ipcrm -s 77
+        ssictl resume 131500
+        ipcs -s -i 77 | grep -E "^0 +$value "
+    done
 }
 
 end_older() {

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node};
+use crate::harness::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
 use crate::harness::host::eventually;
+use crate::harness::members::ok;
 use crate::harness::place::{Doing, prove_runs, task};
 use crate::harness::proc::{End, PASSED, Proc, Start};
 use crate::harness::ssictl;
@@ -172,6 +173,7 @@ pub fn tests() -> Vec<Test> {
     }));
     tests.push(Test::new("held-queue-limits", queue_limits));
     tests.push(Test::new("held-unused-ids", unused_ids));
+    tests.push(Test::new("held-orphan-ids", orphan_ids));
     tests
 }
 
@@ -299,6 +301,35 @@ fn unused_ids(cluster: &Cluster) -> Result<()> {
     let moved = system_v(cluster, "held unused-ids", "sem");
     other.must_pass()?;
     moved
+}
+
+/// A daemon takes along the unused semaphores that its ended parent has created well before the fork, but not those of another program of its user.
+fn orphan_ids(cluster: &Cluster) -> Result<()> {
+    const DAEMON: &str = "cd /; python3 -c 'import ctypes, os, time
+assert ctypes.CDLL(None).semget(0x6f720001, 1, 0o1600) >= 0
+time.sleep(4)
+if child := os.fork():
+    print(child)
+else:
+    os.setsid()
+    os.closerange(0, 3)
+    time.sleep(5000)'";
+    let as_user = |script| ok(cluster.exec_as_user(N1, &["sh", "-ec", script], COMMAND)?);
+    let pid = as_user(DAEMON)?;
+    // The next process that asks makes the module forget those that have ended.
+    let others = "python3 -c 'import ctypes
+for key in 0x6f720001, 0x6f720002:
+    assert ctypes.CDLL(None).semget(key, 1, 0o1600) >= 0'";
+    as_user(others)?;
+    for to in [N3, N2] {
+        ssictl::migrate(cluster, N1, pid.parse()?, to)?;
+    }
+    let keys = |on| cluster.sh(on, "ipcs -s | grep -o '^0x6f72....' | xargs");
+    let found = [keys(N1)?, keys(N2)?];
+    let end = format!("kill {pid}; ipcrm -S 0x6f720002");
+    cluster.sh(N1, &end)?;
+    ensure!(found == ["0x6f720002", "0x6f720001"], "{found:?}");
+    cluster.sh(N2, "ipcrm -S 0x6f720001").map(drop)
 }
 
 /// Queues move whose limits were changed. A target that does not allow messages of their size refuses them.

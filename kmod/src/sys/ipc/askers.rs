@@ -3,6 +3,7 @@
 //! The processes that have got the ID of semaphores or of a message queue from semget(2) or msgget(2). The kernel does not note them,
 //! and a process that has not used the object yet would leave it behind.
 
+use super::orphans::{Asked, Orphans};
 use super::Users;
 use crate::image::ipc::IpcKind;
 use crate::proto::share::{group_of, GROUPS};
@@ -11,6 +12,7 @@ use crate::sys::probe::function::{Entry, Probe};
 use crate::sys::probe::syscall;
 use crate::sys::sync::alarm;
 use crate::sys::sync::table::table;
+use crate::sys::sync::work::cond_resched;
 use crate::sys::task::TaskRef;
 use crate::sys::{c, task};
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -41,8 +43,8 @@ fn after(key: u64) -> impl Iterator<Item = (u64, Arc<Note>)> {
     all.take_while(move |note| note.0 >> 32 == key >> 32)
 }
 
-/// A process, with a reference to its PID. Its drop does not sleep.
-pub struct Note(*mut c::pid, &'static AtomicU32);
+/// A process, with a reference to its PID, the count that it is charged to, and how it has got the ID. Its drop does not sleep.
+pub struct Note(*mut c::pid, &'static AtomicU32, Asked);
 
 // SAFETY: Any task may use and release a reference to a PID.
 unsafe impl Send for Note {}
@@ -50,24 +52,25 @@ unsafe impl Send for Note {}
 unsafe impl Sync for Note {}
 
 impl Note {
-    /// One for the caller, if there is room.
-    fn new() -> Option<Self> {
-        let count = COUNTS.get(group_of(kernel::current!().uid().into_raw().val))?;
+    /// One for the process of this task, if there is room.
+    fn new(of: &TaskRef, asked: Asked) -> Option<Self> {
+        let count = COUNTS.get(group_of(of.uid()))?;
         count
             .fetch_update(Relaxed, Relaxed, |n| {
                 n.checked_add(1).filter(|n| *n <= MAX_NOTES)
             })
             .ok()?;
         Some(Self(
-            // SAFETY: The task is the caller, so it has a PID.
-            unsafe { c::get_task_pid(task::current(), c::PIDTYPE_TGID) },
+            // SAFETY: The task is referenced. One that has ended has a null PID.
+            unsafe { c::get_task_pid(of.as_ptr(), c::PIDTYPE_TGID) },
             count,
+            asked,
         ))
     }
 
     fn lives(&self) -> bool {
         // SAFETY: The PID is referenced.
-        unsafe { c::pid_has_task(self.0, c::PIDTYPE_TGID) }
+        !self.0.is_null() && unsafe { c::pid_has_task(self.0, c::PIDTYPE_TGID) }
     }
 }
 
@@ -79,30 +82,79 @@ impl Drop for Note {
     }
 }
 
-fn drop_ended(some: impl Iterator<Item = (u64, Arc<Note>)>) {
-    for (key, note) in some.filter(|(_, note)| !note.lives()) {
-        notes::remove_exact(key, &note);
+/// Notes that a process knows the ID of an object, if there is room. `object` is the upper half of a [`key`].
+fn add(object: u64, process: &TaskRef, asked: Asked) -> Option<()> {
+    let key = (object << 32) | u64::from(process.tgid());
+    let is_known = |old: &Note| {
+        let is_earlier = old.2.at <= asked.at && old.2.began <= asked.began;
+        old.lives() && old.2.program.0 == asked.program.0 && is_earlier
+    };
+    if notes::peek(key, is_known) == Some(true) {
+        return Some(());
     }
+    let note = Arc::new(Note::new(process, asked)?, GFP_KERNEL).ok()?;
+    notes::replace(key, note).ok()
+}
+
+/// Passes the chosen notes on to the orphans that have inherited their IDs, and then drops those of processes that have ended.
+///
+/// # Errors
+/// `ENOMEM`.
+pub fn pass_on(is_chosen: impl Fn(&Note) -> bool) -> Result {
+    // A process that ends later may have orphans that are not found.
+    let mut all = KVVec::new();
+    for (key, note) in notes::all().filter(|(_, note)| is_chosen(note)) {
+        all.push((key, !note.lives(), note), GFP_KERNEL)?;
+    }
+    if all.is_empty() {
+        return Ok(());
+    }
+    all.sort_unstable_by_key(|(key, _, note)| (key >> 32, note.2));
+    let (orphans, mut last) = (Orphans::find()?, None);
+    for (key, has_ended, note) in all {
+        // The object may be gone by now. The first note of a program has all its heirs.
+        let (object, asked) = (key >> 32, note.2);
+        let is_passed = notes::get(key).is_none()
+            || last.replace((object, asked.program)) == Some((object, asked.program))
+            || orphans
+                .heirs(asked)
+                .all(|heir| add(object, heir, asked).is_some());
+        if has_ended && is_passed {
+            notes::remove_exact(key, &note);
+        }
+        cond_resched();
+    }
+    Ok(())
 }
 
 /// Notes the ID that the caller's system call returns.
 fn note_result(kind: u32) -> Option<()> {
-    note_caller(kind, u32::try_from(syscall::result() as i32).ok()?)
+    let id = u32::try_from(syscall::result() as i32).ok()?;
+    let second = task::now_ns() / 1_000_000_000;
+    if SWEPT_AT.swap(second, Relaxed) != second {
+        let _ = pass_on(|note| !note.lives());
+    }
+    let caller = TaskRef::find(task::tid())?;
+    add(key(kind, id, 0) >> 32, &caller, Asked::by(&caller)?)
 }
 
-/// Notes that the caller knows the ID of an object. `None` if no note was added.
-pub fn note_caller(kind: u32, id: u32) -> Option<()> {
-    let own = key(kind, id, task::tgid());
-    if notes::peek(own, Note::lives) == Some(true) {
-        return None;
-    }
-    drop_ended(after(key(kind, id, 0)));
-    let note = Note::new().or_else(|| {
-        let second = task::now_ns() / 1_000_000_000;
-        (SWEPT_AT.swap(second, Relaxed) != second).then(|| drop_ended(notes::all()))?;
-        Note::new()
-    })?;
-    notes::insert(own, Arc::new(note, GFP_KERNEL).ok()?).ok()
+/// Notes that an object has arrived with the caller. `None` if there is no room.
+pub fn note_arrival(kind: u32, id: u32) -> Option<()> {
+    let caller = TaskRef::find(task::tid())?;
+    let asked = Asked {
+        began: None,
+        ..Asked::by(&caller)?
+    };
+    add(key(kind, id, 0) >> 32, &caller, asked)
+}
+
+/// By how many seconds the process that has asked for the ID of an object is older than this one, which has it from there.
+pub(super) fn head_start(kind: IpcKind, id: u32, process: &TaskRef) -> i64 {
+    let since = |began| (process.start_time().saturating_sub(began) / 1_000_000_000) as i64;
+    let of = |note: &Note| note.lives().then(|| note.2.began.map_or(i64::MAX, since));
+    notes::peek(key(kind as u32, id, process.tgid()), of)
+        .flatten()
+        .unwrap_or(0)
 }
 
 /// The kind of the objects in a table of the kernel, if they matter.

@@ -65,6 +65,13 @@ static bool is_copy_of(const struct task_struct *t, u32 process)
 	return t->tgid == process && t->self_exec_id == program;
 }
 
+/* Where the stack of a task's process begins; 0 if it has no memory. It takes no reference, which might become the last one. */
+u64 ssi_stack_start(struct task_struct *t)
+{
+	guard(task_lock)(t);
+	return t->mm && !(t->flags & PF_KTHREAD) ? t->mm->start_stack : 0;
+}
+
 static bool is_among(u32 process, struct task_struct *const *tasks, int n)
 {
 	while (n && tasks[n - 1]->tgid != process)
@@ -161,7 +168,6 @@ static void use_of_set(struct sem_array *set, struct ssi_ipc_use *use, struct ta
 		/* An operation on one semaphore takes only this lock. */
 		spin_lock(&s->lock);
 		use->waits |= !list_empty(&s->pending_alter) || !list_empty(&s->pending_const);
-		use->used = max(use->used, s->sem_otime);
 		if (s->sempid != last)
 			count_user(use, s->sempid, tasks, n);
 		last = s->sempid;
@@ -229,7 +235,6 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 		use_of_set(SET(p), use, tasks, n);
 	} else {
 		use->waits = !list_empty(&QUEUE(p)->q_receivers) || !list_empty(&QUEUE(p)->q_senders);
-		use->used = max(QUEUE(p)->q_stime, QUEUE(p)->q_rtime);
 		count_user(use, QUEUE(p)->q_lspid, tasks, n);
 		count_user(use, QUEUE(p)->q_lrpid, tasks, n);
 	}

@@ -9,6 +9,7 @@
 struct pid;
 struct task_struct;
 
+u64 ssi_stack_start(struct task_struct *t);
 int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, struct ssi_ipc_use *use);
 int ssi_ipc_describe(u32 kind, u32 id, struct task_struct *const *tasks, int n, char *to, int max);
 int ssi_ipc_restore(const struct ssi_ipc *o, const struct ssi_semaphore *values);

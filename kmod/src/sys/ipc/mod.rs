@@ -3,6 +3,7 @@
 //! System V semaphores and message queues of this node.
 
 pub mod askers;
+mod orphans;
 
 use super::fs::file::length;
 use super::task::TaskRef;
@@ -10,7 +11,6 @@ use crate::image::ipc::{IpcKind, IpcObject, Semaphore, MAX_OBJECT_BYTES};
 use crate::sys::c;
 use crate::sys::prelude::*;
 use c::task_struct;
-use core::marker::PhantomData;
 use kernel::error::to_result;
 
 /// What some processes have to do with an object: struct ssi_ipc_use of the C side. The answers to questions are 0 or 1.
@@ -33,9 +33,7 @@ pub struct Use {
     pub is_inherited: u32,
     /// When it was created or set last, s since 1970.
     pub changed: i64,
-    /// When an operation or a message has changed it last.
-    pub used: i64,
-    /// When the first of them has started.
+    /// When the first of them has started, or the process from which it has inherited the ID.
     pub started: i64,
     /// When the oldest of their programs may have started, in ns of `CLOCK_BOOTTIME`. The maximum if they cannot have got its ID as its owners.
     pub first_start_ns: i64,
@@ -56,7 +54,7 @@ impl Use {
 }
 
 /// Processes, of which there is at least one.
-pub struct Users<'a>(KVVec<*mut task_struct>, PhantomData<&'a TaskRef>);
+pub struct Users<'a>(KVVec<*mut task_struct>, &'a TaskRef);
 
 impl<'a> Users<'a> {
     /// The processes of these threads, their root first.
@@ -64,14 +62,12 @@ impl<'a> Users<'a> {
     /// # Errors
     /// `ESRCH` when there is none; `ENOMEM`.
     pub fn new(threads: impl Iterator<Item = &'a TaskRef>) -> Result<Self> {
-        let mut tasks = KVVec::new();
+        let (mut tasks, mut threads) = (KVVec::new(), threads.peekable());
+        let root = *threads.peek().ok_or(ESRCH)?;
         for t in threads {
             tasks.push(t.as_ptr(), GFP_KERNEL)?;
         }
-        match tasks.is_empty() {
-            true => Err(ESRCH),
-            false => Ok(Self(tasks, PhantomData)),
-        }
+        Ok(Self(tasks, root))
     }
 
     /// What they have to do with each object of a kind.
@@ -82,6 +78,8 @@ impl<'a> Users<'a> {
             // SAFETY: There are as many tasks, which are referenced.
             let at = unsafe { c::ssi_ipc_next(kind as u32, index, self.0.as_ptr(), n, &mut found) };
             index = at.saturating_add(1);
+            let earlier = askers::head_start(kind, found.id, self.1);
+            found.started = found.started.saturating_sub(earlier);
             (at >= 0).then_some(found)
         })
     }
