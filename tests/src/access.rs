@@ -17,9 +17,9 @@ const STEPS: &str = concat!(
     include_str!("access/own.sh"),
     include_str!("access/bindings.sh"),
 );
-const PLAIN: [&str; 17] = [
+const PLAIN: [&str; 18] = [
     "tree", "itself", "values", "locks", "ports", "blocked", "crowd", "token", "issuer", "rules",
-    "images", "confined", "records", "backup", "killed", "watchdog", "hidepid",
+    "images", "confined", "records", "backup", "killed", "watchdog", "hidepid", "outrun",
 ];
 const BOUND: [&str; 3] = ["guards", "bindings", "cpu"];
 

@@ -22,6 +22,8 @@ pub const TICK: Duration = Duration::from_millis(250);
 const ANSWER_IN: Duration = Duration::from_secs(60);
 /// Longest wait for a daemon that restarts.
 const BACK_IN: Duration = Duration::from_secs(5);
+/// Longest wait for a thread that has made a request to fall asleep.
+const ASLEEP_IN: Duration = Duration::from_secs(2);
 /// The answers of these are the same for all local users, so they need no lookup of groups.
 const PUBLIC: [&str; 3] = ["Nodes", "Loads", "Locate"];
 /// With this, the kernel makes the call again or fails it with `EINTR`, as for any other file. It would reach a program that has
@@ -81,8 +83,24 @@ impl<'a> Daemon<'a> {
         let watch = self.watch.as_mut()?;
         // A thread that is still claimed would not be found.
         watch.waiters = None;
-        let all = waiter::find(self.user.uid, watch.calls, watch.ino, self.asked);
+        let (calls, ino) = (watch.calls, watch.ino);
+        let all = self.waiters(calls, ino).ok()?;
         all.iter().find(|one| one.is_certain).map(|one| one.pid)
+    }
+
+    /// The threads that may have made this request. On a busy machine its thread may still wait for a CPU, and `/proc` then
+    /// does not show its call.
+    pub fn waiters(&mut self, calls: Calls, ino: u64) -> Result<Vec<Waiter>> {
+        let began = Instant::now();
+        while self.user.is_of_mount && began.elapsed() < ASLEEP_IN {
+            self.may_wait()?;
+            let all = waiter::find(self.user.uid, calls, ino, self.asked);
+            if !all.is_empty() {
+                return Ok(all);
+            }
+            sleep(began.elapsed().min(TICK));
+        }
+        Ok(Vec::new())
     }
 
     pub fn may_wait(&mut self) -> Result<()> {
@@ -121,12 +139,15 @@ impl<'a> Daemon<'a> {
                 Err(Errno::INTR.into())
             };
         }
-        // It may have been in a short call of the same kind.
-        watch.waiters.take_if(|all| !all.iter().all(Waiter::waits));
+        // It may have been in a short call of the same kind, or not asleep yet.
+        let looks_again = watch.ticks.is_power_of_two();
+        watch
+            .waiters
+            .take_if(|all| !all.iter().all(Waiter::waits) || (all.is_empty() && looks_again));
         let waiters = watch
             .waiters
             .get_or_insert_with(|| waiter::find(self.user.uid, watch.calls, watch.ino, self.asked));
-        let is_unexplained = waiters.is_empty() && watch.ticks > 1 && watch.ticks.is_power_of_two();
+        let is_unexplained = waiters.is_empty() && watch.ticks > 1 && looks_again;
         if is_unexplained
             && watch
                 .deputy

@@ -38,6 +38,26 @@ itself() {
     has "$(user cat /ssi/error)" file-kind
 }
 
+# The same for a writer that waits for its CPU, so that /proc does not show its call at once. That happens in about every other round.
+outrun() {
+    local loops writer
+    for _ in {1..8}; do
+        coproc { user taskset -c 0 nice -n 19 bash -ec 'exec 8>/ssi/proc/$$/node; echo; read -r; echo; echo n2 >&8
+            read -r at </proc/sys/kernel/hostname; [ $at = n2 ]'; }
+        writer=$! loops=()
+        read -ru "${COPROC[0]}"
+        for _ in {1..10}; do
+            taskset -c 0 sh -c 'while :; do :; done' &
+            loops+=($!)
+        done
+        sleep 1
+        echo >&"${COPROC[1]}"
+        read -ru "${COPROC[0]}" && sleep 1
+        kill "${loops[@]}"
+        wait "$writer" || { user cat /ssi/error >&2 && false; }
+    done
+}
+
 values() {
     cd /ssi/kv || return
     before=$(ssictl kv put tree 0)
@@ -209,7 +229,7 @@ idlest() {
     soon 'grep -q "^[1-9]" /ssi/node/n1/load'
     within user "$1"'
         [ $idlest != n1 ]; is "$(</proc/sys/kernel/hostname)" $idlest
-        refused held ssictl lock --wait 0 u1000/build -- true'
+        refused held ssictl lock --wait 0 u1000/build -- true' || { user cat /ssi/error >&2 && false; }
     jobs -p | xargs kill
     user timeout 20 cat /ssi/lock/u1000/build
 }

@@ -17,7 +17,7 @@ use crate::daemon::{Daemon, is_moving};
 use crate::error::{Error, Result, line};
 use crate::lock;
 use crate::place::{self, Place};
-use crate::waiter::{self, WRITES, Waiter};
+use crate::waiter::WRITES;
 
 const MAX_BYTES: usize = 256;
 /// Longest silence of the daemon in a move or a drain.
@@ -71,15 +71,6 @@ pub(super) fn obey(daemon: &mut Daemon, place: &Place, text: &str) -> Result<()>
     }
 }
 
-fn writers(daemon: &mut Daemon, place: &Place) -> Result<Vec<Waiter>> {
-    daemon.may_wait()?;
-    Ok(if daemon.user.is_of_mount {
-        waiter::find(daemon.user.uid, WRITES, place.ino(), daemon.asked)
-    } else {
-        Vec::new()
-    })
-}
-
 /// A writer that is to move itself cannot be stopped within its write. So it gets its answer when all checks have passed and the
 /// module waits for it: it then stops on its way out of the kernel, and executes its next instruction on the target.
 fn migrate(daemon: &mut Daemon, place: &Place, pid: u32, to: &str) -> Result<()> {
@@ -90,11 +81,12 @@ fn migrate(daemon: &mut Daemon, place: &Place, pid: u32, to: &str) -> Result<()>
             .considered;
         to = all.first().ok_or(Errno::BUSY)?.node.to_string();
     }
-    let mut client = daemon.begin("Migrate", json!({ "pid": pid, "to": to }))?;
-    let itself = writers(daemon, place)?
+    let itself = daemon
+        .waiters(WRITES, place.ino())?
         .iter()
         .find(|one| one.descends_from(pid))
         .map(|one| one.pid);
+    let mut client = daemon.begin("Migrate", json!({ "pid": pid, "to": to }))?;
     daemon.deadline = Some(Instant::now() + REPORTS_IN);
     while let (MigrateReply { phase, .. }, true) = daemon.next(&mut client)? {
         if let Some(writer) = itself.filter(|_| phase.as_deref() == Some("moving")) {
@@ -130,7 +122,8 @@ fn drain(daemon: &mut Daemon, place: &Place, id: u32) -> Result<()> {
     let is_own = place::nodes(daemon)?
         .iter()
         .any(|n| n.id == id && n.state == "self");
-    let spare = writers(daemon, place)?
+    let spare = daemon
+        .waiters(WRITES, place.ino())?
         .first()
         .map(|one| one.pid)
         .filter(|_| is_own);
