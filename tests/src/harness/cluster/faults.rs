@@ -2,9 +2,14 @@
 
 //! Faults of nodes and wires, made on purpose.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 
-use super::{Cluster, Node, UP, locked};
+use super::{Cluster, Node, locked};
+
+/// Longest time for a boot, and for the shutdown before it.
+const BOOT: Duration = Duration::from_mins(20);
 
 impl Cluster {
     /// Stops the processors of a node. To the other nodes it is merely silent.
@@ -31,7 +36,7 @@ impl Cluster {
         locked(&self.pushed).retain(|(at, _)| *at != node);
         let name = node.to_string();
         let words: Vec<&str> = ["reboot", &name].into_iter().chain(series).collect();
-        let output = self.verb(&words, UP)?;
+        let output = self.verb(&words, BOOT)?;
         ensure!(
             output.status == 0,
             "vm/cluster reboot {node}: {}",
@@ -59,7 +64,7 @@ impl Cluster {
     fn start_with(&self, node: Node, words: &[&str]) -> Result<()> {
         locked(&self.pushed).retain(|(at, _)| *at != node);
         let node = node.to_string();
-        let output = self.verb(&[&["start", &node], words].concat(), UP)?;
+        let output = self.verb(&[&["start", &node], words].concat(), BOOT)?;
         ensure!(
             output.status == 0,
             "vm/cluster start {node}: {}",

@@ -59,8 +59,13 @@ impl Cluster {
         self.stop_daemon(node)?;
         self.unload(node)?;
         let done = act()?;
-        self.sh(node, "insmod /opt/unum/ssi.ko")?;
-        self.start_daemon(node).map(|()| done)
+        self.load(node, "").map(|()| done)
+    }
+
+    /// Loads the module, and starts the daemon.
+    fn load(&self, node: Node, parameters: &str) -> Result<()> {
+        self.sh(node, &format!("insmod /opt/unum/ssi.ko {parameters}"))?;
+        self.start_daemon(node)
     }
 
     /// Loads the module again on all nodes, with other parameters.
@@ -73,8 +78,7 @@ impl Cluster {
         self.on_all(nodes, |node| self.stop_daemon(node))?;
         self.on_all(nodes, |node| {
             self.unload(node)?;
-            self.sh(node, &format!("insmod /opt/unum/ssi.ko {parameters}"))?;
-            self.start_daemon(node)
+            self.load(node, parameters)
         })?;
         self.wait_linked(&self.nodes())
     }
