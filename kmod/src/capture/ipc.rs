@@ -15,7 +15,7 @@ use crate::image::{fixed, reg, ThreadState};
 use crate::link::Target;
 use crate::process::homes::is_at_home;
 use crate::proto::uapi::Reason;
-use crate::sys::ipc::{askers, Users};
+use crate::sys::ipc::{askers, may_be_heirs, Use, Users};
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::spare::Meter;
@@ -67,8 +67,16 @@ impl OwnIpc {
         awaited: Option<&[IpcId]>,
         target: &Target,
     ) -> Judged<Self> {
-        askers::pass_on(|_| true)?;
         let users = Users::new(processes.iter().map(|p| p.1))?;
+        // The search for orphans looks at all processes of the machine, and most programs need none.
+        let is_theirs = |kind, found: Use| found.theirs != 0 || found.may_be_known(kind);
+        let uses_some = |kind| users.uses(kind).any(|found| is_theirs(kind, found));
+        if may_be_heirs(processes.iter().map(|p| p.1))
+            || awaited.is_some_and(|all| !all.is_empty())
+            || IpcKind::ALL.into_iter().any(uses_some)
+        {
+            askers::pass_on(|_| true)?;
+        }
         // Guests were not here before the module, however old they are.
         let are_guests = !processes.iter().any(|p| is_at_home(p.0));
         let mut own = Self::default();

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
+use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node};
 use crate::harness::host::eventually;
-use crate::harness::members::ok;
 use crate::harness::place::{Doing, prove_runs, task};
 use crate::harness::proc::{End, PASSED, Proc, Start};
-use crate::harness::ssictl;
 use crate::harness::suite::Test;
+use crate::harness::{script, ssictl};
 use crate::moves::{hop, travel, trip};
 
 /// An event loop with timers, a queue, a pipe to a child, and children that come and go.
@@ -303,32 +302,44 @@ fn unused_ids(cluster: &Cluster) -> Result<()> {
     moved
 }
 
-/// A daemon takes along the unused semaphores that its ended parent has created well before the fork, but not those of another program of its user.
+/// A daemon takes along the unused semaphores that its ended parent has created well before the fork, also into an image. It leaves
+/// those of another program of its user, and those of another user whose stack is at the same address.
 fn orphan_ids(cluster: &Cluster) -> Result<()> {
-    const DAEMON: &str = "cd /; python3 -c 'import ctypes, os, time
-assert ctypes.CDLL(None).semget(0x6f720001, 1, 0o1600) >= 0
+    const START: &str = r#"cd /
+daemon() { "${@:2}" env -i setarch -R python3 -c 'import ctypes, os, sys, time
+assert ctypes.CDLL(None).semget(int(sys.argv[1], 16), 1, 0o1666) >= 0
 time.sleep(4)
 if child := os.fork():
     print(child)
 else:
     os.setsid()
     os.closerange(0, 3)
-    time.sleep(5000)'";
-    let as_user = |script| ok(cluster.exec_as_user(N1, &["sh", "-ec", script], COMMAND)?);
-    let pid = as_user(DAEMON)?;
-    // The next process that asks makes the module forget those that have ended.
-    let others = "python3 -c 'import ctypes
+    time.sleep(5000)' "$1"; }
+stranger=$(daemon 6f720003 setpriv --reuid 1001 --regid 1001 --clear-groups)
+own=$(daemon 6f720001 user)
+test "$(cut -d ' ' -f 28 /proc/{$stranger,$own}/stat | uniq | wc -l)" = 1
+# The next process that asks makes the module forget those that have ended.
+user python3 -c 'import ctypes
 for key in 0x6f720001, 0x6f720002:
-    assert ctypes.CDLL(None).semget(key, 1, 0o1600) >= 0'";
-    as_user(others)?;
+    assert ctypes.CDLL(None).semget(key, 1, 0o1600) >= 0'
+ssictl suspend $own >&2
+lacks 0x6f720001 ipcs -s
+ssictl resume $own >&2
+ssictl checkpoint rm $own >&2
+echo $own $stranger"#;
+    let pids = script::sh(cluster, N1, START)?;
+    let (own, _) = pids.split_once(' ').context("no PIDs")?;
     for to in [N3, N2] {
-        ssictl::migrate(cluster, N1, pid.parse()?, to)?;
+        ssictl::migrate(cluster, N1, own.parse()?, to)?;
     }
-    let keys = |on| cluster.sh(on, "ipcs -s | grep -o '^0x6f72....' | xargs");
+    let keys = |on| cluster.sh(on, "ipcs -s | grep -o '^0x6f72....' | sort | xargs");
     let found = [keys(N1)?, keys(N2)?];
-    let end = format!("kill {pid}; ipcrm -S 0x6f720002");
+    let end = format!("kill {pids}; ipcrm -S 0x6f720002 -S 0x6f720003");
     cluster.sh(N1, &end)?;
-    ensure!(found == ["0x6f720002", "0x6f720001"], "{found:?}");
+    ensure!(
+        found == ["0x6f720002 0x6f720003", "0x6f720001"],
+        "{found:?}"
+    );
     cluster.sh(N2, "ipcrm -S 0x6f720001").map(drop)
 }
 

@@ -12,6 +12,7 @@ use crate::sys::c;
 use crate::sys::prelude::*;
 use c::task_struct;
 use kernel::error::to_result;
+pub use orphans::may_be_heirs;
 
 /// What some processes have to do with an object: struct ssi_ipc_use of the C side. The answers to questions are 0 or 1.
 #[repr(C)]

@@ -45,6 +45,12 @@ fn lineage_of_orphan(process: &TaskRef) -> Option<u64> {
     (parent_of(process.tgid()).and_then(of) != Some(own)).then_some(own)
 }
 
+/// Whether one of these processes, whose root comes first, is an orphan or may be a copy of one.
+pub fn may_be_heirs<'a>(mut processes: impl Iterator<Item = &'a TaskRef>) -> bool {
+    processes.next().is_some_and(|root| !root.has_executed())
+        || processes.any(|one| lineage_of_orphan(one).is_some())
+}
+
 /// The orphans of this machine, by their lineages and the times of their forks.
 pub(super) struct Orphans(KVVec<((u64, u64), TaskRef)>);
 
