@@ -15,7 +15,7 @@ use unum_api::varlink::{self, Client};
 
 use crate::error::{Error, Result};
 use crate::user::{CALLS, Share, User};
-use crate::waiter::{self, Calls, Deputy, Waiter};
+use crate::waiter::{self, Calls, Deputy, WRITES, Waiter};
 
 /// How often a request that waits looks at its client.
 pub const TICK: Duration = Duration::from_millis(250);
@@ -95,7 +95,8 @@ impl<'a> Daemon<'a> {
         while self.user.is_of_mount && began.elapsed() < ASLEEP_IN {
             self.may_wait()?;
             let all = waiter::find(self.user.uid, calls, ino, self.asked);
-            if !all.is_empty() {
+            // The writer may be on another node.
+            if !all.is_empty() || (calls == WRITES && Deputy::default().find(self.user.uid)) {
                 return Ok(all);
             }
             sleep(began.elapsed().min(TICK));

@@ -15,7 +15,7 @@ use crate::lock;
 /// The numbers of system calls on x86-64.
 pub type Calls = &'static [u32];
 pub const READS: Calls = &[0, 17, 19, 275, 295, 327];
-pub const WRITES: Calls = &[1, 18, 20, 296, 328];
+pub const WRITES: Calls = &[1, 18, 20, 40, 296, 328];
 pub const OPENS: Calls = &[2, 85, 257, 437];
 
 /// SIGCHLD, SIGCONT, SIGURG and SIGWINCH can wait. A request for a lock would lose its place for them.

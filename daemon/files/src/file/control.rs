@@ -122,11 +122,8 @@ fn drain(daemon: &mut Daemon, place: &Place, id: u32) -> Result<()> {
     let is_own = place::nodes(daemon)?
         .iter()
         .any(|n| n.id == id && n.state == "self");
-    let spare = daemon
-        .waiters(WRITES, place.ino())?
-        .first()
-        .map(|one| one.pid)
-        .filter(|_| is_own);
+    let writers = is_own.then(|| daemon.waiters(WRITES, place.ino()));
+    let spare = writers.transpose()?.and_then(|all| Some(all.first()?.pid));
     let mut client = daemon.begin(
         "Drain",
         json!({ "node": id.to_string(), "strict": true, "spare": spare }),
