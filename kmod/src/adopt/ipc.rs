@@ -16,6 +16,7 @@ use crate::puppet::{Puppet, Syscall, SCRATCH_BYTES};
 use crate::sys::prelude::*;
 use crate::sys::spare::Meter;
 use crate::sys::sync::table::table;
+use crate::sys::sync::work::cond_resched;
 use crate::sys::task::TaskRef;
 use crate::sys::{ipc, nr};
 use kernel::str::CString;
@@ -36,7 +37,7 @@ table! {
     copying: ()
 }
 
-/// Creates those of the images, and adds them to `names`. `puppet_of` finds a thread of a process.
+/// Creates those of the images, and adds them to `names`. `tids` has a thread of each process, and `puppet_of` finds one.
 ///
 /// # Errors
 /// `EEXIST` when this node has another one with the same key or ID; `EBADMSG`; the errors of the system calls.
@@ -44,6 +45,7 @@ pub fn create_ipc(
     images: &[u8],
     root: &Root,
     names: &mut Findable,
+    tids: impl Iterator<Item = u32> + Clone,
     puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>,
 ) -> Result {
     let (mut turn, mut unfinished) = (None, None);
@@ -51,7 +53,7 @@ pub fn create_ipc(
     let begin = |o: &IpcObject, rest: &[u8], id: IpcId| {
         finish(&mut unfinished)?;
         if o.continues != IS_COPY {
-            return create(o, id, root, names, &puppet_of).map(|()| true);
+            return create(o, id, root, names, tids.clone()).map(|()| true);
         }
         let creator = TaskRef::find(root.puppet.tid).ok_or(ESRCH)?;
         if turn.is_none() {
@@ -141,7 +143,7 @@ fn create(
     id: IpcId,
     root: &Root,
     names: &mut Findable,
-    puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>,
+    tids: impl Iterator<Item = u32>,
 ) -> Result {
     let object = Object::from(id);
     match object.create(&root.puppet, o.key, o.count.into()) {
@@ -152,10 +154,10 @@ fn create(
         created => created?,
     }
     names.add_object(object, false, root)?;
-    note_asker(&root.puppet, o.kind, o.id)?;
-    // Any program of a convoy may know the ID, so none may move on without the others.
-    for &pid in root.expected.companions.iter() {
-        note_asker(&*puppet_of(pid).ok_or(EBADMSG)?, o.kind, o.id)?;
+    // An image does not say which of its processes know the ID, so none may move on without the others.
+    for thread in tids.filter_map(TaskRef::find) {
+        let _ = ipc::askers::note_arrival(o.kind, o.id, &thread);
+        cond_resched();
     }
     Ok(())
 }
@@ -208,14 +210,6 @@ fn create_copy(
     created?;
     ipc::askers::forget(o.kind, o.id);
     Ok(true)
-}
-
-/// Has the puppet's process count as a user of an object.
-#[inline(never)]
-fn note_asker(puppet: &Puppet, kind: u32, id: u32) -> Result {
-    puppet
-        .ask(move || Ok(ipc::askers::note_arrival(kind, id)))
-        .map(drop)
 }
 
 /// Tells the user which file of this kind and state could not be created.

@@ -97,7 +97,10 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
         }
     };
     a.progress.begin(Step::Files);
-    let created = create_ipc(&image, &creator, &mut names, |pid| leader_of(&all, pid));
+    let tids = all.iter().map(|one| one.leader.tid);
+    let created = create_ipc(&image, &creator, &mut names, tids, |pid| {
+        leader_of(&all, pid)
+    });
     let mut moved_locks = names.locks.take();
     let taken = created.and_then(|()| names.guard()).and_then(|()| {
         let locks = KeptLocks::of(|pid| all.iter().any(|one| one.adopted.pid == pid))?;

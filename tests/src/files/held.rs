@@ -173,6 +173,7 @@ pub fn tests() -> Vec<Test> {
     tests.push(Test::new("held-queue-limits", queue_limits));
     tests.push(Test::new("held-unused-ids", unused_ids));
     tests.push(Test::new("held-orphan-ids", orphan_ids));
+    tests.push(Test::new("held-arrived-ids", arrived_ids));
     tests
 }
 
@@ -341,6 +342,25 @@ echo $own $stranger"#;
         "{found:?}"
     );
     cluster.sh(N2, "ipcrm -S 0x6f720001").map(drop)
+}
+
+/// A family moves with a queue that its first process has never heard of. The child that outlives the others takes that along.
+fn arrived_ids(cluster: &Cluster) -> Result<()> {
+    const STEPS: &str = r#"
+read -r parent child < <(user setsid sh -c 'python3 -c "$0"; exec sleep 5000 >/dev/null' 'import ctypes, os, time
+assert ctypes.CDLL(None).msgget(0x6f720004, 0o1600) >= 0
+if child := os.fork():
+    print(os.getpid(), child, flush=True)
+os.closerange(0, 3)
+time.sleep(5000)' </dev/null 2>/dev/null)
+shell=$(ps -o ppid= $parent)
+ssictl migrate $shell --to n2
+kill $shell $parent
+for _ in {1..100}; do test -e /proc/$parent || break; sleep 0.2; done
+ssictl migrate $child --to n1
+ipcrm -Q 0x6f720004
+kill $child"#;
+    script::sh(cluster, N1, STEPS).map(drop)
 }
 
 /// Queues move whose limits were changed. A target that does not allow messages of their size refuses them.

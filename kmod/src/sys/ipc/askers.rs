@@ -138,14 +138,13 @@ fn note_result(kind: u32) -> Option<()> {
     add(key(kind, id, 0) >> 32, &caller, Asked::by(&caller)?)
 }
 
-/// Notes that an object has arrived with the caller. `None` if there is no room.
-pub fn note_arrival(kind: u32, id: u32) -> Option<()> {
-    let caller = TaskRef::find(task::tid())?;
+/// Notes that an object has arrived with the process of this task. `None` if there is no room.
+pub fn note_arrival(kind: u32, id: u32, with: &TaskRef) -> Option<()> {
     let asked = Asked {
         began: None,
-        ..Asked::by(&caller)?
+        ..Asked::by(with)?
     };
-    add(key(kind, id, 0) >> 32, &caller, asked)
+    add(key(kind, id, 0) >> 32, with, asked)
 }
 
 /// By how many seconds the process that has asked for the ID of an object is older than this one, which has it from there.
