@@ -107,7 +107,7 @@ fn swap(cluster: &Cluster) -> Result<()> {
     const PAGES: u32 = 4096;
     // A page that has been written to swap stays in memory until it is reclaimed once more.
     const EVICT: &str = "until awk '/^SwapCached/ { exit $2 > 4096 }' /proc/meminfo; do
-        echo '4M swappiness=max' > /sys/fs/cgroup/memory.reclaim; sleep 0.1; done";
+        echo '4M swappiness=200' > /sys/fs/cgroup/memory.reclaim; sleep 0.1; done";
     let mut proc = Proc::start(cluster, &Start::guest("placed swap"))?;
     proc.ready()?;
     for (from, to) in [(N1, N2), (N2, N1)] {
