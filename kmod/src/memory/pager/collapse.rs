@@ -20,6 +20,8 @@ const PER_EVENT: usize = 32;
 /// How often, and how long each time, the next huge page is waited for.
 const LOOKS: u32 = 200;
 const LOOK_MS: u32 = 10;
+/// After so many events in a row that have left most pages small, this node has no huge pages to spare. One may be due to a busy machine.
+const FAILURES: u32 = 5;
 
 /// Where the blocks with these origins are now. mremap(2) may have moved them.
 fn present_places(split: &Spans<u64>, memory: &Memory) -> Option<Spans<u64>> {
@@ -64,8 +66,8 @@ impl Pager {
                 .with(|memory: &Memory| memory.lock_read().resident(addr, &mut page));
             size != Some(Size::Huge) && page[0].as_ref().is_some_and(|page| !page.may_be_shared())
         };
-        let mut all = split.iter_from(0);
-        loop {
+        let (mut all, mut failures) = (split.iter_from(0), 0u32);
+        while failures < FAILURES {
             let (mut starts, mut count) = ([0; PER_EVENT], 0usize);
             let small = all.by_ref().filter(|one| is_small(one.1));
             for (start, (block, _)) in starts.iter_mut().zip(small) {
@@ -96,10 +98,10 @@ impl Pager {
                     false => (left, looks.saturating_add(1)),
                 };
             }
-            // This node has no huge pages to spare.
-            if left > count / 2 {
-                return;
-            }
+            failures = match left > count / 2 {
+                true => failures.saturating_add(1),
+                false => 0,
+            };
         }
     }
 }
