@@ -10,7 +10,7 @@ use super::pager::{Copies, Found, Load, Pager, Parcel};
 use super::{needs, shared};
 use crate::proto::runs::HUGE_BYTES;
 use crate::sys::mm::fault::{Fault, Outcome};
-use crate::sys::mm::insert::{Inserter, NewPage};
+use crate::sys::mm::insert::{Inserter, NewPage, Placement};
 use crate::sys::mm::missing::{ForkProbes, Missing, Provider};
 use crate::sys::mm::vm_flags::VM_GROWSDOWN;
 use crate::sys::mm::vma::{MmapGuard, VmArea};
@@ -120,10 +120,10 @@ fn put_small(
     to: &mut Inserter<'_>,
     addr: u64,
     data: &[u8],
-    node: Option<u32>,
+    placement: Placement,
     is_shared: bool,
 ) -> Result<Option<NewPage>> {
-    let mut page = to.small_page(addr, node).ok_or(ENOMEM)?;
+    let mut page = to.small_page(addr, placement).ok_or(ENOMEM)?;
     page.write(0, data);
     match to.insert(addr, &mut page, is_shared) {
         true => Ok(Some(page)),
@@ -148,7 +148,7 @@ pub(super) fn give(
         }
         let pages = load.bytes(&part).chunks_exact(PAGE);
         for (addr, data) in part.step_by(PAGE).zip(pages).filter(|p| !is_zero(p.1)) {
-            put_small(&mut to, addr, data, load.node, false)?;
+            put_small(&mut to, addr, data, load.placement(), false)?;
         }
     }
     Ok(())
@@ -205,7 +205,7 @@ fn put(
             if !to.insert(start, &mut page, is_shared) {
                 // The process may have had it for a moment.
                 for (addr, data) in part.step_by(PAGE).zip(page.bytes().chunks_exact(PAGE)) {
-                    put_small(&mut to, addr, data, parcel.node, false)?;
+                    put_small(&mut to, addr, data, parcel.placement(), false)?;
                 }
             } else if is_shared {
                 copies.huge = to.freeze(start, page, data);
@@ -222,7 +222,7 @@ fn put(
             continue;
         }
         let data = parcel.bytes(addr).ok_or(EINVAL)?;
-        let page = put_small(&mut to, addr, data, parcel.node, is_shared)?;
+        let page = put_small(&mut to, addr, data, parcel.placement(), is_shared)?;
         if let Some((copy, page)) = copy.zip(page) {
             *copy = to.freeze(addr, page, data);
         }

@@ -4,7 +4,7 @@
 
 use crate::proto::pages::PageRun;
 use crate::sys::mm::charge::Payer;
-use crate::sys::mm::insert::{Frozen, NewPage};
+use crate::sys::mm::insert::{Frozen, NewPage, Placement};
 use crate::sys::mm::{DataPage, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use core::ops::Range;
@@ -39,6 +39,12 @@ impl<'a> Load<'a> {
             huge: None,
             data: run.data,
         }
+    }
+
+    /// How its pages lay at the source.
+    pub fn placement(&self) -> Placement {
+        let (node, was_huge) = (self.node, self.huge.is_some());
+        Placement { node, was_huge }
     }
 
     /// The contents of a part of its range. A hole has none.
@@ -113,6 +119,12 @@ impl Parcel {
     /// The number of the page at `addr` in it.
     pub fn index(&self, addr: u64) -> usize {
         (addr.wrapping_sub(self.range.start) / PAGE64) as usize
+    }
+
+    /// How its pages lay at the source.
+    pub fn placement(&self) -> Placement {
+        let (node, was_huge) = (self.node, self.huge.is_some());
+        Placement { node, was_huge }
     }
 
     /// Its contents, if it is a huge page.

@@ -36,6 +36,15 @@ fn local_node(node: Option<u32>) -> c_int {
     }
 }
 
+/// How a page lay in the memory of the source.
+#[derive(Clone, Copy)]
+pub struct Placement {
+    /// Its NUMA node.
+    pub node: Option<u32>,
+    /// Whether it was a part of a huge page.
+    pub was_huge: bool,
+}
+
 /// A small or a huge page that is to become anonymous memory.
 pub struct NewPage {
     page: DataPage,
@@ -140,15 +149,17 @@ impl<'a> Inserter<'a> {
         Outcome(unsafe { c::handle_mm_fault(shadow, addr as usize, flags, ptr::null_mut()) })
     }
 
-    /// A small page of zeros for this address. The policy of the mapping comes before `node`.
-    pub fn small_page(&self, addr: u64, node: Option<u32>) -> Option<NewPage> {
+    /// A small page of zeros for this address. The policy of the mapping comes before its old node, except for the parts of a huge
+    /// page: if they were interleaved, all would be collapsed on the first node.
+    pub fn small_page(&self, addr: u64, placement: Placement) -> Option<NewPage> {
+        let Placement { node, was_huge } = placement;
         let (flags, area) = (
             c::GFP_HIGHUSER_MOVABLE | c::__GFP_ZERO | c::__GFP_NOWARN,
             self.area.raw(),
         );
         // SAFETY: The mapping is locked, and the node exists.
         unsafe {
-            NewPage::of(match (*area).vm_policy.is_null() {
+            NewPage::of(match was_huge || (*area).vm_policy.is_null() {
                 true => c::__folio_alloc_noprof(flags, 0, local_node(node), ptr::null_mut()),
                 false => c::ssi_vma_alloc_page(flags, area, addr as usize),
             })
